@@ -82,6 +82,12 @@ pub enum Term {
     Subquery(Box<RelationOutline>),
     /// Any other function of these terms. Without terms, a constant.
     Other(Vec<Self>),
+    /// A column of an outer query. Each subquery and each right side of a join is one level of
+    /// nesting, and `depth` is 0 for the columns directly around the innermost one.
+    Outer {
+        depth: usize,
+        index: usize,
+    },
 }
 
 impl Term {
@@ -94,6 +100,7 @@ impl Term {
             | Self::Start
             | Self::End
             | Self::Volatile
+            | Self::Outer { .. }
             | Self::Subquery(_) => Vec::new(),
             Self::Shifted(term, _) | Self::Truncated(term, _) | Self::NullTest(term) => {
                 vec![&**term]

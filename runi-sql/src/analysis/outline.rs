@@ -10,7 +10,7 @@ use crate::functions::registry::reads_clock;
 use crate::parser::nesting::with_stack;
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
@@ -45,7 +45,7 @@ pub(crate) fn outline_query(
 
     Some(QueryOutline {
         columns: fields.map(|field| field.name().clone()).collect(),
-        root: with_stack(|| relation(&plan, zone))?,
+        root: with_stack(|| relation(&plan, PlanContext { zone, outer: None }))?,
     })
 }
 
@@ -63,7 +63,8 @@ pub(crate) fn outline_expr(
 
     let term = engine.with_text(sql, &bindings, |engine, text| {
         let expr = plan_uncoerced_expr(engine, text.parse_expr()?, &schema).ok();
-        Ok(expr.and_then(|expr| TermScope::of(&schema, zone).term(&expr)))
+        let scope = TermScope::of(&schema, PlanContext { zone, outer: None });
+        Ok(expr.and_then(|expr| scope.term(&expr)))
     });
     term.ok()?
 }
@@ -91,8 +92,8 @@ fn with_markers(bindings: &SqlBindings, has_interval: bool) -> SqlBindings {
 }
 
 /// `None` if the plan has an unknown operator.
-fn relation(plan: &LogicalPlan, zone: Option<Zone>) -> Option<RelationOutline> {
-    let input = |plan: &LogicalPlan| relation(plan, zone).map(Box::new);
+fn relation(plan: &LogicalPlan, context: PlanContext<'_>) -> Option<RelationOutline> {
+    let input = |plan: &LogicalPlan| relation(plan, context).map(Box::new);
     let width = plan.schema().fields().len();
 
     Some(match plan {
@@ -108,43 +109,43 @@ fn relation(plan: &LogicalPlan, zone: Option<Zone>) -> Option<RelationOutline> {
         }
         LogicalPlan::Values(values) => {
             let schema = DFSchema::empty();
-            let cells = TermScope::of(&schema, zone).terms(values.values.iter().flatten())?;
+            let cells = TermScope::of(&schema, context).terms(values.values.iter().flatten())?;
             RelationOutline::Values(vec![other(cells); width])
         }
-        LogicalPlan::SubqueryAlias(alias) => relation(&alias.input, zone)?,
-        LogicalPlan::Subquery(lateral) => relation(&lateral.subquery, zone)?,
+        LogicalPlan::SubqueryAlias(alias) => relation(&alias.input, context)?,
+        LogicalPlan::Subquery(lateral) => relation(&lateral.subquery, context)?,
         LogicalPlan::Projection(projection) => RelationOutline::Project(
             input(&projection.input)?,
-            TermScope::of(projection.input.schema(), zone).terms(&projection.expr)?,
+            TermScope::of(projection.input.schema(), context).terms(&projection.expr)?,
         ),
         LogicalPlan::Filter(filter) => RelationOutline::Filter(
             input(&filter.input)?,
-            TermScope::of(filter.input.schema(), zone).term(&filter.predicate)?,
+            TermScope::of(filter.input.schema(), context).term(&filter.predicate)?,
         ),
-        LogicalPlan::Aggregate(aggregate) => group(aggregate, zone)?,
+        LogicalPlan::Aggregate(aggregate) => group(aggregate, context)?,
         LogicalPlan::Window(window) => {
-            let scope = TermScope::of(window.input.schema(), zone);
+            let scope = TermScope::of(window.input.schema(), context);
             let calls = window.window_expr.iter().map(|call| scope.window(call));
             RelationOutline::Window(input(&window.input)?, calls.collect::<Option<_>>()?)
         }
-        LogicalPlan::Join(plan) => join(plan, zone)?,
-        LogicalPlan::Sort(sort) if sort.fetch.is_none() => relation(&sort.input, zone)?,
+        LogicalPlan::Join(plan) => join(plan, context)?,
+        LogicalPlan::Sort(sort) if sort.fetch.is_none() => relation(&sort.input, context)?,
         LogicalPlan::Sort(sort) => RelationOutline::Limit(input(&sort.input)?),
         LogicalPlan::Limit(limit) => RelationOutline::Limit(input(&limit.input)?),
         LogicalPlan::Distinct(Distinct::All(rows)) => RelationOutline::Distinct(input(rows)?),
-        LogicalPlan::Distinct(Distinct::On(on)) => distinct_on(on, zone)?,
+        LogicalPlan::Distinct(Distinct::On(on)) => distinct_on(on, context)?,
         LogicalPlan::Union(union) => {
-            let parts = union.inputs.iter().map(|part| relation(part, zone));
+            let parts = union.inputs.iter().map(|part| relation(part, context));
             RelationOutline::Union(parts.collect::<Option<_>>()?)
         }
-        LogicalPlan::Unnest(plan) => unnest(plan, zone)?,
+        LogicalPlan::Unnest(plan) => unnest(plan, context)?,
         _ => return None,
     })
 }
 
-fn group(aggregate: &Aggregate, zone: Option<Zone>) -> Option<RelationOutline> {
-    let scope = TermScope::of(aggregate.input.schema(), zone);
-    let input = Box::new(relation(&aggregate.input, zone)?);
+fn group(aggregate: &Aggregate, context: PlanContext<'_>) -> Option<RelationOutline> {
+    let scope = TermScope::of(aggregate.input.schema(), context);
+    let input = Box::new(relation(&aggregate.input, context)?);
     let keys = scope.terms(&aggregate.group_expr)?;
     let aggregates = scope.terms(&aggregate.aggr_expr)?;
 
@@ -157,7 +158,7 @@ fn group(aggregate: &Aggregate, zone: Option<Zone>) -> Option<RelationOutline> {
     Some(RelationOutline::Group(input, keys, aggregates))
 }
 
-fn join(join: &Join, zone: Option<Zone>) -> Option<RelationOutline> {
+fn join(join: &Join, context: PlanContext<'_>) -> Option<RelationOutline> {
     let kind = match join.join_type {
         JoinType::Inner => JoinOutline::Inner,
         JoinType::Left => JoinOutline::Left,
@@ -175,11 +176,11 @@ fn join(join: &Join, zone: Option<Zone>) -> Option<RelationOutline> {
     } else {
         (&*join.left, &*join.right)
     };
-    let left_scope = TermScope::of(left.schema(), zone);
+    let left_scope = TermScope::of(left.schema(), context);
     let right_scope = TermScope {
         schema: right.schema(),
         offset: left.schema().fields().len(),
-        zone,
+        context,
     };
 
     let mut conditions = Vec::new();
@@ -195,20 +196,20 @@ fn join(join: &Join, zone: Option<Zone>) -> Option<RelationOutline> {
             .schema()
             .join(right.schema())
             .unwrap_or_else(|_| merge_schema(&[left, right]));
-        conditions.push(TermScope::of(&schema, zone).term(filter)?);
+        conditions.push(TermScope::of(&schema, context).term(filter)?);
     }
 
     Some(RelationOutline::Join(
-        Box::new(relation(left, zone)?),
+        Box::new(relation(left, context)?),
         kind,
-        Box::new(relation(right, zone)?),
+        Box::new(relation(right, left_scope.as_outer())?),
         Term::And(conditions),
     ))
 }
 
 /// `distinct on` keeps the rows whose `row_number()` is 1.
-fn distinct_on(on: &DistinctOn, zone: Option<Zone>) -> Option<RelationOutline> {
-    let scope = TermScope::of(on.input.schema(), zone);
+fn distinct_on(on: &DistinctOn, context: PlanContext<'_>) -> Option<RelationOutline> {
+    let scope = TermScope::of(on.input.schema(), context);
     let order = on.sort_expr.as_deref().unwrap_or_default();
     let call = WindowOutline {
         partition: scope.terms(&on.on_expr)?,
@@ -217,7 +218,7 @@ fn distinct_on(on: &DistinctOn, zone: Option<Zone>) -> Option<RelationOutline> {
         latest_by: scope.descending_key(order.get(on.on_expr.len())),
     };
 
-    let numbered = RelationOutline::Window(Box::new(relation(&on.input, zone)?), vec![call]);
+    let numbered = RelationOutline::Window(Box::new(relation(&on.input, context)?), vec![call]);
     let number = Term::Column(on.input.schema().fields().len());
     let is_first = Term::Equal(Box::new(number), Box::new(Term::One));
     Some(RelationOutline::Project(
@@ -226,7 +227,7 @@ fn distinct_on(on: &DistinctOn, zone: Option<Zone>) -> Option<RelationOutline> {
     ))
 }
 
-fn unnest(unnest: &Unnest, zone: Option<Zone>) -> Option<RelationOutline> {
+fn unnest(unnest: &Unnest, context: PlanContext<'_>) -> Option<RelationOutline> {
     let is_unnested = |index: usize| {
         unnest.struct_type_columns.contains(&index)
             || unnest.list_type_columns.iter().any(|(at, _)| *at == index)
@@ -239,7 +240,7 @@ fn unnest(unnest: &Unnest, zone: Option<Zone>) -> Option<RelationOutline> {
         }
     };
 
-    let input = Box::new(relation(&unnest.input, zone)?);
+    let input = Box::new(relation(&unnest.input, context)?);
     let columns = unnest.dependency_indices.iter().map(column).collect();
     Some(if unnest.list_type_columns.is_empty() {
         RelationOutline::Project(input, columns)
@@ -262,28 +263,52 @@ fn is_utc(zone: Option<&str>) -> bool {
     matches!(zone, None | Some("UTC" | "+00:00"))
 }
 
+/// What surrounds a plan.
+#[derive(Clone, Copy)]
+struct PlanContext<'a> {
+    /// The `zone=` of the interval.
+    zone: Option<Zone>,
+    /// The input of the operator that has this subquery, or the left side of this right side.
+    outer: Option<&'a TermScope<'a>>,
+}
+
 /// The columns that an expression can read.
 #[derive(Clone, Copy)]
 struct TermScope<'a> {
     schema: &'a DFSchema,
     /// The position of the first column.
     offset: usize,
-    /// The `zone=` of the interval.
-    zone: Option<Zone>,
+    context: PlanContext<'a>,
 }
 
 impl<'a> TermScope<'a> {
-    fn of(schema: &'a DFSchema, zone: Option<Zone>) -> Self {
+    fn of(schema: &'a DFSchema, context: PlanContext<'a>) -> Self {
         Self {
             schema,
             offset: 0,
-            zone,
+            context,
         }
+    }
+
+    /// The context of a plan that can read these columns.
+    fn as_outer(&self) -> PlanContext<'_> {
+        PlanContext {
+            zone: self.context.zone,
+            outer: Some(self),
+        }
+    }
+
+    fn outer_column(self, column: &Column) -> Option<Term> {
+        let scopes = std::iter::successors(self.context.outer, |scope| scope.context.outer);
+        scopes.enumerate().find_map(|(depth, scope)| {
+            let index = scope.offset + scope.schema.maybe_index_of_column(column)?;
+            Some(Term::Outer { depth, index })
+        })
     }
 
     /// Whether the days of timestamps with this zone are those of the interval.
     fn has_calendar(self, zone: Option<&str>) -> bool {
-        zone.is_none_or(|zone| zone.parse::<Zone>() == Ok(self.zone.unwrap_or_default()))
+        zone.is_none_or(|zone| zone.parse::<Zone>() == Ok(self.context.zone.unwrap_or_default()))
     }
 
     fn is_same_zone(self, one: Option<&str>, another: Option<&str>) -> bool {
@@ -297,13 +322,14 @@ impl<'a> TermScope<'a> {
     /// `None` if a subquery has an unknown operator.
     fn term(self, expr: &Expr) -> Option<Term> {
         let subquery =
-            |plan: &LogicalPlan| Some(Term::Subquery(Box::new(relation(plan, self.zone)?)));
+            |plan: &LogicalPlan| Some(Term::Subquery(Box::new(relation(plan, self.as_outer())?)));
 
         Some(match expr {
             Expr::Alias(alias) => self.term(&alias.expr)?,
             Expr::Column(column) => {
                 Term::Column(self.offset + self.schema.maybe_index_of_column(column)?)
             }
+            Expr::OuterReferenceColumn(_, column) => self.outer_column(column)?,
             Expr::Literal(value, _)
                 if value.data_type().is_integer() && value.to_string() == "1" =>
             {
@@ -465,7 +491,7 @@ impl<'a> TermScope<'a> {
 
         // With `zone=`, the bounds are the same instants whatever zone they are compared with.
         if let (AT_TIME_ZONE, [time, ..]) = (function.name(), function.args.as_slice())
-            && self.zone.is_some()
+            && self.context.zone.is_some()
             && let Ok(ArrowType::Timestamp(_, Some(_))) = time.get_type(self.schema)
         {
             return Some(Term::Shifted(Box::new(self.term(time)?), 0));

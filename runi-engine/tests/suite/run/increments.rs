@@ -223,6 +223,31 @@ fn lookup_joins_equal_a_full_run() {
 }
 
 #[test]
+fn an_update_that_a_lateral_join_drops_deletes_the_old_version() {
+    for lateral in [
+        "select 1 as one where o.state = 'open'",
+        "select label from states s where s.state = o.state order by label limit 1",
+    ] {
+        let step = format!("@do select o.* from src o, lateral ({lateral}) q");
+        let fixture = workspace(&[ORDERS, STATES], &[&step], MERGE);
+        assert_eq!(load(&fixture, 1, &[open(1), open(2)]), ["0", "1", "2"]);
+        assert_eq!(load(&fixture, 2, &[closed(2)]), ["0", "1"]);
+    }
+}
+
+#[test]
+fn a_key_that_an_update_changes_through_a_lateral_join_is_rejected() {
+    for lateral in [
+        "lateral (select o.state as k) q",
+        "lateral (values (o.state)) q(k)",
+        "unnest(o.tags) q(k)",
+    ] {
+        let step = format!("@do select o.id, o.at, coalesce(q.k, '') as k from src o, {lateral}");
+        workspace(&[ORDERS], &[&step], "mode=merge, key=\"id, k\"").assert_rejected(&["E0421"]);
+    }
+}
+
+#[test]
 fn whole_groups_equal_a_full_run() {
     assert_incremental_equals_full(&[ORDERS], &[TAGS], "mode=replace, by=id, allow_late=true");
     let count = "@do select id, count(*) as amount from Step0 group by id";

@@ -61,6 +61,14 @@ pub(super) struct ColumnFlow {
     pub(super) same_interval: BTreeMap<usize, String>,
 }
 
+/// The row of an outer query, while a subquery or the right side of a join is traced.
+#[derive(Debug)]
+pub(super) struct OuterRow {
+    pub(super) columns: Vec<ColumnFlow>,
+    /// The columns that have been read so far, of this row and of those around it.
+    pub(super) read: Vec<ColumnFlow>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ColumnCopy {
     pub(super) name: String,
@@ -139,6 +147,15 @@ pub(super) enum LossKind {
 }
 
 impl ColumnFlow {
+    /// Makes the value depend on `columns` too.
+    pub(super) fn depend_on(&mut self, columns: &[Self]) {
+        for column in columns {
+            self.reads.extend(&column.reads);
+            self.varies |= column.varies;
+            self.is_mutable |= column.is_mutable;
+        }
+    }
+
     /// Takes over the interval of `time`, of which this column is a cast or a truncation.
     pub(super) fn inherit_interval(&mut self, time: &Self) {
         self.position = time.position;

@@ -40,7 +40,9 @@ impl IncrementAnalysis<'_, '_, '_> {
         right: &RelationOutline,
         conditions: &[&Term],
     ) -> Option<RelationFlow> {
-        let (mut left, mut right) = (self.relation(left)?, self.relation(right)?);
+        let mut left = self.relation(left)?;
+        let (mut right, outer) = self.correlated(right, &left.columns)?;
+        let partner_choice = self.lateral_choice(&mut right, &outer);
         let (keeps_left, keeps_right) = preserved_sides(kind);
         let width = left.columns.len();
 
@@ -83,6 +85,9 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         if matches!(kind, JoinOutline::Inner | JoinOutline::Existence) {
             self.drop_rows(&mut flow, conditions, &confined)?;
+            if let Some(choice) = partner_choice {
+                self.add_loss(&mut flow, LossKind::Filter, &[choice]);
+            }
             if is_partial {
                 self.add_loss(&mut flow, LossKind::Selection, &[]);
                 flow.is_mixed |= kind == JoinOutline::Inner;
@@ -100,6 +105,26 @@ impl IncrementAnalysis<'_, '_, '_> {
             flow.duplicates_from = Some(self.in_step("the join"));
         }
         Some(flow)
+    }
+
+    /// If a lateral lookup can drop rows, the `outer` columns that it reads act as a join condition.
+    /// Returns the value of this condition, on which the columns of `right` then depend.
+    fn lateral_choice(
+        &mut self,
+        right: &mut RelationFlow,
+        outer: &[ColumnFlow],
+    ) -> Option<ColumnFlow> {
+        if outer.is_empty() || right.losses.is_empty() || right.is_incremental() {
+            return None;
+        }
+
+        for column in &mut right.columns {
+            column.depend_on(outer);
+        }
+        Some(ColumnFlow {
+            varies: right.varies(),
+            ..self.computed(outer)
+        })
     }
 
     /// The nulls of rows without a partner identify no window, interval or source row.

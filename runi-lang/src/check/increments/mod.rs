@@ -22,7 +22,7 @@ use super::flow::RowEffects;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
 use super::stream::StreamFacts;
-use flow::{RelationFlow, ValueId};
+use flow::{OuterRow, RelationFlow, ValueId};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::sinks::inclusive_end;
@@ -114,6 +114,8 @@ struct IncrementAnalysis<'c, 'w, 'a> {
     /// One for each view that was traced. `None` after an error.
     flows: Vec<Option<RelationFlow>>,
     step: CurrentStep,
+    /// The rows that the current relation can read, from the outermost to the innermost.
+    outer_rows: Vec<OuterRow>,
     /// The steps with a condition that includes `$end`.
     inclusive_ends: Vec<TextRange>,
     last_id: usize,
@@ -145,6 +147,7 @@ pub(super) fn check(
         complete_groups: Vec::new(),
         flows: Vec::new(),
         step: CurrentStep::default(),
+        outer_rows: Vec::new(),
         inclusive_ends: Vec::new(),
         last_id: 0,
     };

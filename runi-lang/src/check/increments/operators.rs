@@ -1,8 +1,8 @@
 //! Traces the operators of an outline, except for joins.
 
 use super::flow::{
-    ColumnFlow, CrossBatchOperator, IntervalPosition, LossKind, RelationFlow, Remedy, RowLoss,
-    ValueId, ids, reads,
+    ColumnFlow, CrossBatchOperator, IntervalPosition, LossKind, OuterRow, RelationFlow, Remedy,
+    RowLoss, ValueId, ids, reads,
 };
 use super::joins::unbounded_join_error;
 use super::{Batching, IncrementAnalysis};
@@ -60,6 +60,32 @@ impl IncrementAnalysis<'_, '_, '_> {
         Some(flow)
     }
 
+    /// Traces a subquery or the right side of a join, which can read `columns`. Also returns the outer
+    /// columns that it reads.
+    pub(super) fn correlated(
+        &mut self,
+        outline: &RelationOutline,
+        columns: &[ColumnFlow],
+    ) -> Option<(RelationFlow, Vec<ColumnFlow>)> {
+        self.outer_rows.push(OuterRow {
+            columns: columns.to_vec(),
+            read: Vec::new(),
+        });
+        let flow = self.relation(outline);
+        let row = self.outer_rows.pop()?;
+        Some((flow?, row.read))
+    }
+
+    /// The column of a [`Term::Outer`]. All relations up to its query then depend on it.
+    fn read_outer(&mut self, depth: usize, index: usize) -> Option<ColumnFlow> {
+        let at = self.outer_rows.len().checked_sub(depth + 1)?;
+        let column = self.outer_rows.get(at)?.columns.get(index)?.clone();
+        for row in self.outer_rows.iter_mut().skip(at) {
+            row.read.push(column.clone());
+        }
+        Some(column)
+    }
+
     fn scan(&self, name: &str, columns: &[String]) -> Option<RelationFlow> {
         let view = *self.step.views.get(name)?;
         let (flow, cols) = (self.flow(view)?, &self.checker.views.get(view)?.cols);
@@ -88,20 +114,25 @@ impl IncrementAnalysis<'_, '_, '_> {
     ) -> Option<Vec<ColumnFlow>> {
         let terms: Vec<&Term> = terms.into_iter().collect();
         let mut open = terms.clone();
-        let mut subqueries_vary = false;
+        // What the value of any of the subqueries depends on.
+        let mut subqueries = ColumnFlow {
+            is_mutable: true,
+            ..ColumnFlow::default()
+        };
         while let Some(term) = open.pop() {
             open.extend(term.operands());
             let Term::Subquery(outline) = term else {
                 continue;
             };
 
-            let subquery = self.relation(outline)?;
+            let (subquery, outer) = self.correlated(outline, &flow.columns)?;
             if subquery.is_incremental() {
                 let stream_help = "write a join that compares `window_start` with `=`";
                 let reason = self.needs_all_rows("this subquery", stream_help);
                 self.add_cross_batch(flow, reason, Remedy::None);
             }
-            subqueries_vary |= subquery.is_incremental()
+            subqueries.depend_on(&outer);
+            subqueries.varies |= subquery.is_incremental()
                 || subquery.varies()
                 || subquery.columns.iter().any(|column| column.varies);
             flow.stop_confining(&subquery.unconfined);
@@ -111,7 +142,7 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         let values = terms
             .into_iter()
-            .map(|term| self.evaluate(&flow.columns, term, subqueries_vary));
+            .map(|term| self.evaluate(&flow.columns, term, &subqueries));
         Some(values.collect())
     }
 
@@ -119,7 +150,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         &mut self,
         columns: &[ColumnFlow],
         term: &Term,
-        subqueries_vary: bool,
+        subqueries: &ColumnFlow,
     ) -> ColumnFlow {
         if let Term::Column(at) = term
             && let Some(column) = columns.get(*at)
@@ -130,7 +161,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         let operands: Vec<ColumnFlow> = term
             .operands()
             .into_iter()
-            .map(|operand| self.evaluate(columns, operand, subqueries_vary))
+            .map(|operand| self.evaluate(columns, operand, subqueries))
             .collect();
         let mut value = self.computed(&operands);
 
@@ -142,9 +173,9 @@ impl IncrementAnalysis<'_, '_, '_> {
             // With a checkpoint, no condition has to select the batch.
             (Term::Volatile, _) => value.varies = self.batching != Batching::Checkpoint,
             (Term::Other(_), _) => value.varies |= self.step.reads_variable,
-            (Term::Subquery(_), _) => {
-                value.varies = subqueries_vary;
-                value.is_mutable = true;
+            (Term::Subquery(_), _) => value.depend_on(std::slice::from_ref(subqueries)),
+            (Term::Outer { depth, index }, _) => {
+                value.depend_on(self.read_outer(*depth, *index).as_slice());
             }
             // A test for null does not choose between the values of a key.
             (Term::NullTest(_), _) => value.reads.clear(),
