@@ -37,6 +37,31 @@ fn a_scenario_whose_mask_cannot_be_expressed_is_rejected_and_listed() {
 }
 
 #[test]
+fn a_subquery_that_datafusion_would_decorrelate_incorrectly_is_rejected() {
+    let filtered_by = |subquery: &str| {
+        let step = format!(
+            "as rows\n  @step(name=Matched)\n    @do select * from rows a where exists ({subquery})"
+        );
+        Space::rows_with(ROWS, &[("as rows", step.as_str())])
+    };
+
+    filtered_by("select 1 from rows b where b.name = a.name")
+        .runi(&EMIT)
+        .exits(0);
+
+    for subquery in [
+        "select 1 from rows b join rows c on c.id = b.id where b.name = a.name",
+        "select 1 from rows b left join rows c on c.name = a.name where c.id is null",
+        "select 1 from (select id from rows b where b.name = a.name) c where c.id > 0",
+    ] {
+        filtered_by(subquery)
+            .runi(&EMIT)
+            .exits(1)
+            .stderr_has(&["error[E1701]", "this column of an outer query"]);
+    }
+}
+
+#[test]
 fn files_of_others_are_never_replaced() {
     let space = Space::rows(ROWS);
     space
