@@ -291,3 +291,33 @@ fn an_edit_passes_through_an_overwrite() {
     fixture.run_all().succeeds();
     assert_eq!(fixture.table("out/log").len(), 6);
 }
+
+#[test]
+fn a_batch_that_only_differs_in_its_deletes_is_new() {
+    let directory = r#"type=parquet, path="out/items/""#;
+    let table = r#"type=delta, path="out/items""#;
+    let keep = "@step(name=Filter)\n    @do keep where note <> 'gone'";
+
+    for (location, step, mode) in [
+        (
+            table,
+            KEEP_ALL,
+            r#"key=id, mode=merge, delete="note = 'gone'""#,
+        ),
+        (directory, keep, "partition=shelf, mode=replace"),
+    ] {
+        let sink = format!("@sink({location}, {mode})");
+        let source = format!("@source({location}, contract=Item) as items");
+        let fixture = scenarios(&[READ_INPUT, step, &sink], &[&source, WRITE_LOG]);
+
+        for (rows, total) in [
+            ("1,1,a\n2,2,a\n3,3,a\n", 3),
+            ("1,1,a\n2,2,gone\n", 5),
+            ("1,1,a\n3,3,gone\n", 6),
+        ] {
+            fixture.write(INPUT, format!("id,shelf,note\n{rows}"));
+            fixture.run_all().succeeds();
+            assert_eq!(fixture.table("out/log").len(), total, "{mode}");
+        }
+    }
+}
