@@ -782,6 +782,23 @@ mod batches {
     }
 
     #[test]
+    fn the_order_of_batches_that_overwrite_each_other_changes_the_origin() {
+        for spec in [merge(&["id"]), day(1)] {
+            let origin_after = |batches: [(&str, u64); 2]| {
+                let mut table = Table::default();
+                for (inputs, rows) in batches {
+                    table.load_rows(&spec, &batch(inputs), rows).unwrap();
+                }
+                table.state().origin()
+            };
+
+            let original = origin_after([("a", 1), ("b", 2)]);
+            assert_eq!(origin_after([("a", 1), ("b", 2)]), original);
+            assert_ne!(origin_after([("b", 2), ("a", 1)]), original);
+        }
+    }
+
+    #[test]
     fn the_change_of_another_tool_changes_the_origin() {
         let (mut table, spec) = (Table::default(), merge(&["id"]));
         table.load(&spec, &batch("a"));

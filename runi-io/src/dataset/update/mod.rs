@@ -284,8 +284,8 @@ impl StateUpdate {
         }
     }
 
-    /// The sum of the fingerprints of all batches, so that their order does not matter. A change that
-    /// belongs to no batch starts from a unique value instead.
+    /// The sum of the fingerprints of all batches, so that their order only matters if one overwrites
+    /// another. A change that belongs to no batch starts from a unique value instead.
     fn next_origin(
         &self,
         before: &DatasetState,
@@ -307,11 +307,24 @@ impl StateUpdate {
             LoadChange::AdHoc => Fingerprint::of([self.commit]),
             _ if self.baseline.is_modified() => Fingerprint::of([self.commit]),
             LoadChange::Batch(load) if !load.is_redo && has_effect(load) => {
-                add_batch(before.origin().to_bits(), load)
+                let earlier = before.origin().to_bits();
+                if self.may_overwrite_batches() {
+                    add_batch(Fingerprint::of([earlier.to_be_bytes()]).to_bits(), load)
+                } else {
+                    add_batch(earlier, load)
+                }
             }
             LoadChange::Batch(_) | LoadChange::Confirmation(_) | LoadChange::Rewrite => {
                 before.origin()
             }
+        }
+    }
+
+    /// Whether the load is an upsert, or corrects an interval.
+    fn may_overwrite_batches(&self) -> bool {
+        match self.spec.interval {
+            Some(_) => self.precondition.record.is_some(),
+            None => self.spec.mode != WriteMode::Append,
         }
     }
 
