@@ -345,7 +345,16 @@ fn load_record(
         is_same_snapshot || is_deterministic && has_same_inputs
     });
 
-    let origin = same_batch.map_or(record.origin, |previous| previous.origin);
+    // A running total also depends on its earlier batches, unless a full refresh discards them.
+    let accumulates = batch.reads_itself && spec.interval.is_none();
+    let origin = match (same_batch, previous) {
+        _ if accumulates && spec.resolution == Resolution::FullRefresh => record.origin,
+        (Some(same), _) => same.origin,
+        (None, Some(previous)) if accumulates => {
+            Fingerprint::of([previous.origin, record.origin].map(|it| it.to_bits().to_be_bytes()))
+        }
+        (None, _) => record.origin,
+    };
     let evidence = record.evidence.map(|evidence| {
         let evidence = evidence.with_output(output, summary.rows);
         match previous.and_then(|previous| previous.evidence) {

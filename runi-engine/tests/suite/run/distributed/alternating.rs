@@ -321,3 +321,23 @@ fn a_batch_that_only_differs_in_its_deletes_is_new() {
         }
     }
 }
+
+#[test]
+fn a_running_total_with_earlier_inputs_is_a_new_batch() {
+    let up = [
+        READ_INPUT,
+        "@source(type=previous, sink=total, contract=Item) as earlier",
+        "@step(name=Add)\n    @do select * from items union all select * from earlier",
+        r#"@sink(total, type=delta, path="out/items", contract=Item)"#,
+    ];
+    let fixture = scenarios(&up, &[READ_TABLE, WRITE_LOG]);
+
+    fixture.write(INPUT, items(3, "a"));
+    fixture.run_all().succeeds();
+    fixture.write(INPUT, items(1, "b"));
+    fixture.run_scenario("up").succeeds();
+
+    fixture.write(INPUT, items(3, "a"));
+    fixture.run_all().succeeds();
+    assert_eq!(fixture.table("out/log").len(), 3 + 7);
+}
