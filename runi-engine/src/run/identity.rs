@@ -105,13 +105,28 @@ fn input_origins(
     context: &RunContext,
     inputs: &[FileRecord],
 ) -> Result<Option<Fingerprint>, EngineError> {
+    let upstream = context.datasets.upstream_loads();
+    let origins: HashMap<Fingerprint, Fingerprint> = upstream
+        .iter()
+        .map(|load| (load.output, load.origin))
+        .collect();
+
     let mut datasets = Vec::new();
     let mut others = Vec::new();
     for (node, source) in pipeline.sources() {
         let files: Vec<&FileRecord> = inputs.iter().filter(|it| it.name == node.name).collect();
-        match dataset_origin(pipeline, context, &node.name, source, &files) {
-            Some(origin) => datasets.push((&source.location.path, origin)),
-            None => others.extend(files.into_iter().cloned()),
+        if let Some(origin) = dataset_origin(pipeline, context, &node.name, source, &files) {
+            datasets.push((&source.location.path, origin));
+            continue;
+        }
+
+        // The files of intervals can look like the partitions of one output, as in `day=${start}/a.csv`.
+        for file in files {
+            let origin = origins.get(&Fingerprint::of([&file.digest]));
+            match origin.filter(|_| partitioned_directory(&file.path).is_some()) {
+                Some(origin) => datasets.push((&file.path, *origin)),
+                None => others.push(file.clone()),
+            }
         }
     }
     if datasets.is_empty() {
@@ -120,7 +135,7 @@ fn input_origins(
     datasets.sort_unstable();
 
     let contents = input_contents(pipeline, &others, &InputRewrites::load(&context.root)?);
-    let others = content_origins(&contents, context.datasets.upstream_loads());
+    let (others, _) = content_origins(&contents, upstream);
     let digest = hash(&(datasets, others, variables(pipeline)));
     Ok(Some(Fingerprint::of([digest])))
 }

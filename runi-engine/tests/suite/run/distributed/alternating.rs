@@ -341,3 +341,32 @@ fn a_running_total_with_earlier_inputs_is_a_new_batch() {
     fixture.run_all().succeeds();
     assert_eq!(fixture.table("out/log").len(), 3 + 7);
 }
+
+#[test]
+fn an_edit_of_intervals_in_hive_directories_replaces_the_last_batch() {
+    let up = [
+        "@interval(day)",
+        r#"@source(type=csv, path="in/${start}.csv", contract=Item) as items"#,
+        KEEP_ALL,
+        r#"@sink(type=parquet, path="out/items/day=${start}/items.parquet")"#,
+    ];
+    let read = r#"@source(type=parquet, path="out/items/*/*.parquet", contract=Item) as items"#;
+    let fixture = scenarios(&up, &[read, WRITE_LOG]);
+    let (first, last) = ("2024-01-01", "2024-01-02");
+    for day in [first, last] {
+        fixture.write(&format!("in/{day}.csv"), items(3, day));
+    }
+    let load = || {
+        let backfill = fixture.request().select("up").backfill(first, last);
+        backfill.force().run().succeeds();
+        fixture.run_scenario("down").succeeds();
+        fixture.table("out/log").len()
+    };
+    assert_eq!(load(), 6);
+
+    fixture.replace("features/items.dsl", "id >= 0", "id >= 1");
+    assert_eq!(load(), 4);
+
+    fixture.write(&format!("in/{last}.csv"), items(3, "corrected"));
+    assert_eq!(load(), 8);
+}
