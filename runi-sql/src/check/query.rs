@@ -17,6 +17,7 @@ use crate::parser::corrections::written_name;
 use crate::parser::nesting::reject_deep_query;
 use crate::parser::outer_columns::with_outer_columns;
 use crate::parser::repeated_names::{remove_repeated_groups, without_number};
+use crate::parser::sort_keys::with_selected_sort_keys;
 use crate::parser::text::SqlText;
 use crate::planner::{PlannerView, SqlContext, optimize, visit_expressions};
 use crate::rewrite::coercion::coerce_plan;
@@ -298,6 +299,8 @@ fn plan_ast(
 
     plan(query.clone()).or_else(|error| {
         let outer = with_outer_columns(&query);
+        let sorted =
+            [Some(&query), outer.as_ref()].map(|query| query.and_then(with_selected_sort_keys));
         let others = [
             with_named_casts(&query),
             outer.as_ref().and_then(with_named_casts),
@@ -305,6 +308,7 @@ fn plan_ast(
         ];
         others
             .into_iter()
+            .chain(sorted)
             .flatten()
             .find_map(|query| plan(query).ok())
             .ok_or(error)

@@ -11,5 +11,6 @@ pub(crate) mod nesting;
 pub(crate) mod outer_columns;
 mod plugin_steps;
 pub(crate) mod repeated_names;
+pub(crate) mod sort_keys;
 mod standard_forms;
 pub(crate) mod text;
