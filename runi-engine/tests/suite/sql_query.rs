@@ -661,7 +661,7 @@ fn a_subquery_that_cannot_be_unnested_is_rejected() {
             "reads only columns of the outer query",
         ),
         (
-            "select t.id from trades t left join instruments i on exists (select 1 from trades u where u.symbol = i.symbol)".to_owned(),
+            "select t.id from trades t full join instruments i on exists (select 1 from trades u where u.symbol = i.symbol)".to_owned(),
             "is not allowed here",
         ),
         (

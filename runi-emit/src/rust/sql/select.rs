@@ -539,6 +539,22 @@ impl DataFusionScope<'_> {
             ));
         }
 
+        let is_membership = |part: &Scalar| {
+            let tested = match &part.kind {
+                ScalarKind::Call(not, args) if not == "not" => args.first().unwrap_or(part),
+                _ => part,
+            };
+            matches!(tested.kind, ScalarKind::Exists(_) | ScalarKind::In(..))
+        };
+        let mut conjuncts = conditions
+            .iter()
+            .flat_map(|condition| parts(condition, "and"));
+        if matches!(kind, JoinKind::Left) && conjuncts.any(is_membership) {
+            return Err(Unsupported::new(
+                "`exists` or `in (select …)` in the `on` of a `left join`",
+            ));
+        }
+
         let left = self.select_up_to(left, SelectClause::Join)?;
         let right = self.select_up_to(right, SelectClause::Table)?;
         let both = [left.columns.as_slice(), &right.columns].concat();

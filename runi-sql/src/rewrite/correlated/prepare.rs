@@ -4,12 +4,13 @@
 use super::filtered;
 use super::scopes::{
     defines, has_correlated_subquery, map_subquery_plans, outer_columns, subquery_of,
+    subquery_outer_columns, with_outer_references,
 };
 use crate::messages::rejected;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchemaRef, Result};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
-use datafusion::logical_expr::{Expr, Join, JoinType, LogicalPlan};
+use datafusion::logical_expr::{Expr, Join, JoinType, LogicalPlan, lit};
 use std::sync::Arc;
 
 /// `scopes` has the schemas that the plan can read outer columns from.
@@ -19,6 +20,7 @@ pub(super) fn prepare(
 ) -> Result<Transformed<LogicalPlan>> {
     let plan = match plan {
         LogicalPlan::Join(join) if join.join_type == JoinType::Inner => filter_after_join(join)?,
+        LogicalPlan::Join(join) if join.join_type == JoinType::Left => filter_right_side(join)?,
         other => Transformed::no(other),
     };
 
@@ -50,10 +52,50 @@ pub(super) fn prepare(
 
 /// Moves the conditions of an inner join that will become joins themselves into a filter.
 fn filter_after_join(mut join: Join) -> Result<Transformed<LogicalPlan>> {
+    let (moved, kept) = split_conditions(&join)?;
+    if moved.is_empty() {
+        return Ok(Transformed::no(LogicalPlan::Join(join)));
+    }
+
+    join.filter = conjunction(kept);
+    filtered(LogicalPlan::Join(join), moved).map(Transformed::yes)
+}
+
+/// Moves such conditions of a left join into a filter of its right side. If they read the left side,
+/// the join becomes a lateral one.
+fn filter_right_side(mut join: Join) -> Result<Transformed<LogicalPlan>> {
+    let (mut moved, mut kept) = split_conditions(&join)?;
+    if moved.is_empty() {
+        return Ok(Transformed::no(LogicalPlan::Join(join)));
+    }
+
+    let left = Arc::clone(join.left.schema());
+    let mut read = Vec::new();
+    for condition in &moved {
+        read.extend(subquery_outer_columns(condition)?);
+        read.extend(condition.column_refs().into_iter().cloned());
+    }
+    // Without the other conditions, each value of the domain would meet each row of the right side.
+    if read.iter().any(|column| defines(&left, column)) {
+        kept.append(&mut moved);
+        moved = std::mem::take(&mut kept);
+    }
+
+    let conditions = moved
+        .into_iter()
+        .map(|condition| with_outer_references(condition, &left))
+        .collect::<Result<Vec<_>>>()?;
+    join.right = Arc::new(filtered(Arc::unwrap_or_clone(join.right), conditions)?);
+    join.filter = Some(conjunction(kept).unwrap_or_else(|| lit(true)));
+    Ok(Transformed::yes(LogicalPlan::Join(join)))
+}
+
+/// The conditions of a join that will become joins themselves, and the others.
+fn split_conditions(join: &Join) -> Result<(Vec<Expr>, Vec<Expr>)> {
     let is_membership =
         |expr: &Expr| subquery_of(expr).is_some() && !matches!(expr, Expr::ScalarSubquery(_));
 
-    let (mut moved, mut kept) = (Vec::new(), Vec::new());
+    let (mut subqueries, mut others) = (Vec::new(), Vec::new());
     for condition in join
         .filter
         .iter()
@@ -62,17 +104,12 @@ fn filter_after_join(mut join: Join) -> Result<Transformed<LogicalPlan>> {
     {
         if condition.exists(|part| Ok(is_membership(part)))? || has_correlated_subquery(&condition)?
         {
-            moved.push(condition);
+            subqueries.push(condition);
         } else {
-            kept.push(condition);
+            others.push(condition);
         }
     }
-    if moved.is_empty() {
-        return Ok(Transformed::no(LogicalPlan::Join(join)));
-    }
-
-    join.filter = conjunction(kept);
-    filtered(LogicalPlan::Join(join), moved).map(Transformed::yes)
+    Ok((subqueries, others))
 }
 
 fn reject_misplaced_references(plan: &LogicalPlan) -> Result<()> {

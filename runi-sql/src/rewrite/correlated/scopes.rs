@@ -5,7 +5,7 @@
 
 use arrow::datatypes::FieldRef;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema, Result};
+use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
@@ -89,6 +89,18 @@ pub(crate) fn subquery_outer_columns(expr: &Expr) -> Result<Vec<Column>> {
 
 pub(crate) fn has_correlated_subquery(expr: &Expr) -> Result<bool> {
     Ok(!subquery_outer_columns(expr)?.is_empty())
+}
+
+/// Makes an expression read the columns of `outer` as those of an outer query.
+pub(super) fn with_outer_references(expr: Expr, outer: &DFSchema) -> Result<Expr> {
+    let expr = expr.transform_up(|expr| match expr {
+        Expr::Column(column) if defines(outer, &column) => {
+            let field = Arc::clone(outer.field_from_column(&column)?);
+            Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
+        }
+        other => Ok(Transformed::no(other)),
+    })?;
+    Ok(expr.data)
 }
 
 /// Rewrites the plans of the subqueries in the expressions of one operator.
