@@ -22,6 +22,7 @@ use crate::aggregates::corrected::corrected;
 use crate::aggregates::sums::exact_aggregates;
 use crate::parser::dialect::ContractTypes;
 use crate::plugin::function::sql_name;
+use crate::rewrite::correlated::nullable::AS_NULLABLE;
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::execution::SessionStateDefaults;
@@ -169,6 +170,7 @@ pub(crate) fn never_fails(name: &str) -> bool {
         || NEVER_FAIL.contains(&name)
         || SATURATING.contains(&name)
         || [
+            AS_NULLABLE,
             CANONICAL_NANS,
             CONCAT,
             INTERVAL_LENGTH,

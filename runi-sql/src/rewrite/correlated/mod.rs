@@ -6,6 +6,7 @@
 //! [`push_down`]), and joined back on these values.
 
 mod domain;
+pub(crate) mod nullable;
 mod prepare;
 pub(super) mod pull_up;
 mod push_down;
@@ -25,10 +26,11 @@ use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
     Aggregate, Expr, ExprSchemable, Filter, Join, JoinConstraint, JoinType, LogicalPlan, Operator,
-    Projection, Subquery, binary_expr, try_cast,
+    Projection, Subquery, binary_expr,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use domain::{Domain, Names};
+use nullable::as_nullable;
 use pull_up::{SubqueryUse, can_pull_up};
 use push_down::PushDown;
 use scopes::{has_correlated_subquery, outer_columns, subquery_of};
@@ -63,8 +65,7 @@ pub(crate) fn with_nullable_subqueries(plan: LogicalPlan) -> Result<LogicalPlan>
                 if !has_one_row(&subquery.subquery) && !expr.nullable(schema)? =>
             {
                 changed = true;
-                let ty = expr.get_type(schema)?;
-                Ok(Transformed::yes(try_cast(expr, ty)))
+                Ok(Transformed::yes(as_nullable(expr)))
             }
             _ => Ok(Transformed::no(expr)),
         })
