@@ -41,6 +41,14 @@ pub(super) enum Loss {
         from: String,
         port: control::Unreachable,
     },
+
+    #[error(
+        "it cannot reach executors on several machines, most recently `{}` ({}); check its name \
+         resolution and its outgoing connections",
+        .0.address,
+        .0.cause
+    )]
+    Isolated(control::Unreachable),
 }
 
 impl Loss {
@@ -73,9 +81,49 @@ struct Member {
     messages: ToExecutor,
     /// When it was last idle, ended a task or was found to compute, and its CPU time by then.
     last_progress: (Instant, Duration),
-    /// Takes effect with its next heartbeat. An executor that has exited or frozen cannot be reached
-    /// either, but is lost for that reason instead.
-    unreachable: Option<Loss>,
+    /// Who has failed to reach its shuffle port since its last heartbeat. `None` is the driver.
+    failed_probes: Vec<(Option<String>, control::Unreachable)>,
+    /// The machine of the executors that were evicted because this one could not reach them.
+    unreachable_host: Option<String>,
+    /// Why it will be removed with its next heartbeat.
+    eviction: Option<Loss>,
+}
+
+impl RosterState {
+    /// Decides which end of a failed connection to the member `name` has to go, and returns the
+    /// reason if it is that member.
+    ///
+    /// One failure does not show which end is at fault, so the port is blamed. But an executor that
+    /// then fails to reach a second machine is evicted itself, or it would outlast all healthy ones.
+    fn resolve_failed_probe(
+        &mut self,
+        name: &str,
+        reporter: Option<&str>,
+        port: control::Unreachable,
+    ) -> Option<Loss> {
+        let Some(reporter) = reporter else {
+            return Some(Loss::unreachable_from_driver(port));
+        };
+        let host = self.members.get(name)?.info.host.clone();
+
+        // Of two executors that cannot reach each other, one stays.
+        let reporter = self.members.get_mut(reporter)?;
+        if reporter.eviction.is_some() {
+            return None;
+        }
+
+        if *reporter
+            .unreachable_host
+            .get_or_insert_with(|| host.clone())
+            != host
+        {
+            reporter.eviction = Some(Loss::Isolated(port));
+            return None;
+        }
+
+        let from = format!("`{}`", reporter.info.name);
+        Some(Loss::Unreachable { from, port })
+    }
 }
 
 impl Member {
@@ -131,7 +179,9 @@ impl Roster {
             info,
             messages,
             last_progress: (Instant::now(), Duration::ZERO),
-            unreachable: None,
+            failed_probes: Vec::new(),
+            unreachable_host: None,
+            eviction: None,
         };
         member.send(driver_message::Kind::Admitted(control::Empty {}));
         if state.is_finished {
@@ -190,25 +240,29 @@ impl Roster {
 
     /// Records that the executor `reporter`, or the driver, cannot reach a shuffle port.
     pub(super) fn record_unreachable(&self, reporter: Option<&str>, port: &control::Unreachable) {
-        let mut state = lock(&self.0);
-        let loss = match reporter.map(|name| state.members.get(name)) {
-            None => Loss::unreachable_from_driver(port.clone()),
-            Some(Some(reporter)) if reporter.unreachable.is_none() => Loss::Unreachable {
-                from: format!("`{}`", reporter.info.name),
-                port: port.clone(),
-            },
-            // Of two executors that cannot reach each other, one stays.
-            Some(_) => return,
-        };
-
-        if let Some(member) = state.members.get_mut(&port.executor) {
-            member.unreachable.get_or_insert(loss);
+        if let Some(member) = lock(&self.0).members.get_mut(&port.executor) {
+            let reporter = reporter.map(str::to_owned);
+            member.failed_probes.push((reporter, port.clone()));
         }
     }
 
-    /// What [`Self::record_unreachable`] has recorded about an executor.
-    pub(super) fn unreachable(&self, name: &str) -> Option<Loss> {
-        lock(&self.0).members.get(name)?.unreachable.clone()
+    /// Why a member has to go because of failed connections, if it does. Only call this after one of
+    /// its heartbeats: an executor that has exited or frozen cannot be reached either, but is lost
+    /// for that reason instead.
+    pub(super) fn check_connections(&self, name: &str) -> Option<Loss> {
+        let mut state = lock(&self.0);
+        let member = state.members.get_mut(name)?;
+        if member.eviction.is_some() {
+            return member.eviction.clone();
+        }
+
+        let failed_probes = std::mem::take(&mut member.failed_probes);
+        let loss = failed_probes.into_iter().find_map(|(reporter, port)| {
+            state.resolve_failed_probe(name, reporter.as_deref(), port)
+        })?;
+
+        state.members.get_mut(name)?.eviction = Some(loss.clone());
+        Some(loss)
     }
 
     /// Whether the tasks of an executor have neither ended nor computed for `limit`, as when they
@@ -326,27 +380,51 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn admit(roster: &Roster) -> String {
+    fn admit_from(roster: &Roster, host: &str) -> String {
         let (name, hello) = (roster.next_name(), control::Hello::default());
-        roster.admit(&name, String::new(), &hello, mpsc::unbounded_channel().0);
+        roster.admit(&name, host.to_owned(), &hello, mpsc::unbounded_channel().0);
         name
+    }
+
+    fn admit(roster: &Roster) -> String {
+        admit_from(roster, "10.0.0.1")
+    }
+
+    /// The executors that are evicted after each pair of a reporter and a peer has failed to connect.
+    /// There is one executor on each of `hosts`, and they send their heartbeats in this order.
+    fn evicted(hosts: &[&str], failures: &[(usize, usize)]) -> Vec<usize> {
+        let roster = Roster::default();
+        let names: Vec<String> = hosts.iter().map(|it| admit_from(&roster, it)).collect();
+        for &(reporter, peer) in failures {
+            let port = control::Unreachable {
+                executor: names[peer].clone(),
+                ..control::Unreachable::default()
+            };
+            roster.record_unreachable(Some(names[reporter].as_str()), &port);
+        }
+
+        let heartbeats = (0..names.len()).cycle().take(2 * names.len());
+        let evicted: BTreeSet<usize> = heartbeats
+            .filter(|index| roster.check_connections(&names[*index]).is_some())
+            .collect();
+        evicted.into_iter().collect()
     }
 
     #[test]
     fn of_two_executors_that_cannot_reach_each_other_one_stays() {
-        let roster = Roster::default();
-        let (first, second) = (admit(&roster), admit(&roster));
+        assert_eq!(evicted(&["a", "b"], &[(0, 1), (1, 0)]), [0]);
+    }
 
-        for (reporter, peer) in [(&first, &second), (&second, &first)] {
-            let port = control::Unreachable {
-                executor: peer.clone(),
-                ..control::Unreachable::default()
-            };
-            roster.record_unreachable(Some(reporter.as_str()), &port);
-        }
+    #[test]
+    fn an_executor_that_reaches_nobody_costs_at_most_one_other_machine() {
+        let failures = [(0, 1), (0, 2), (0, 3)];
+        assert_eq!(evicted(&["a", "b", "c", "d"], &failures), [0, 1]);
+    }
 
-        assert!(roster.unreachable(&first).is_none());
-        assert!(roster.unreachable(&second).is_some());
+    #[test]
+    fn a_machine_that_nobody_reaches_costs_no_other_executor() {
+        let failures = [(0, 2), (0, 3), (1, 2), (1, 3)];
+        assert_eq!(evicted(&["a", "b", "c", "c"], &failures), [2, 3]);
     }
 
     #[test]

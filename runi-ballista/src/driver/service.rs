@@ -172,7 +172,7 @@ async fn follow(
         match kind {
             Some(executor_message::Kind::Heartbeat(heartbeat)) => {
                 roster.record_heartbeat(name, &heartbeat);
-                if let Some(loss) = roster.unreachable(name) {
+                if let Some(loss) = roster.check_connections(name) {
                     return loss;
                 }
                 if roster.is_stuck(name, Instant::now(), stuck_timeout) {
