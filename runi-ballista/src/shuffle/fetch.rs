@@ -19,6 +19,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::transport::{ClientTlsConfig, Endpoint};
@@ -57,8 +58,9 @@ pub(crate) struct Peers {
     /// How long a peer may be silent.
     timeout: Duration,
     endpoints: Arc<BallistaConfigGrpcEndpoint>,
-    /// By executor.
-    clients: Mutex<HashMap<String, BallistaClient>>,
+    /// By executor. All tasks of a stage start with the same producers, so a connection for each of
+    /// their requests would exceed the handshakes that a port allows.
+    clients: Mutex<HashMap<String, Arc<OnceCell<BallistaClient>>>>,
     /// Drives the connections, which must answer pings while all task threads are busy.
     runtime: Handle,
 }
@@ -158,11 +160,13 @@ impl Peers {
     }
 
     async fn client(&self, executor: &ExecutorMetadata) -> Result<BallistaClient, BallistaError> {
-        if let Some(client) = lock(&self.clients).get(&executor.id) {
-            return Ok(client.clone());
-        }
+        let cell = Arc::clone(lock(&self.clients).entry(executor.id.clone()).or_default());
+        let client = cell.get_or_try_init(|| self.connect(executor)).await?;
+        Ok(client.clone())
+    }
 
-        let client = BallistaClient::try_new(
+    async fn connect(&self, executor: &ExecutorMetadata) -> Result<BallistaClient, BallistaError> {
+        BallistaClient::try_new(
             &executor.host,
             executor.port,
             MAX_MESSAGE_BYTES,
@@ -173,9 +177,7 @@ impl Peers {
             CONNECTION_WINDOW,
             STREAM_WINDOW,
         )
-        .await?;
-        lock(&self.clients).insert(executor.id.clone(), client.clone());
-        Ok(client)
+        .await
     }
 }
 

@@ -7,7 +7,7 @@ use runi_ballista::{DistributedError, ExecutorOptions, TaskExec};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -25,26 +25,36 @@ fn advertise(options: &mut ExecutorOptions, listener: &TcpListener) -> String {
     address.to_string()
 }
 
-/// Advertises a port that only forwards one connection: that of the driver when the executor joins.
-fn close_port_after_joining(options: &mut ExecutorOptions) -> String {
+/// Advertises a port that forwards `limit` connections, counts them in `accepted`, and then closes.
+fn advertise_proxy(
+    options: &mut ExecutorOptions,
+    limit: usize,
+    accepted: Arc<AtomicUsize>,
+) -> String {
     let (proxy, target) = (listen(), options.listener.local_addr().unwrap());
     let address = advertise(options, &proxy);
 
     thread::spawn(move || {
-        let (client, _) = proxy.accept().unwrap();
-        let server = TcpStream::connect(target).unwrap();
-        drop(proxy);
-
-        let forward = |mut from: &TcpStream, mut to: &TcpStream| {
-            let _ = io::copy(&mut from, &mut to);
-            let _ = to.shutdown(Shutdown::Both);
-        };
-        thread::scope(|scope| {
-            scope.spawn(|| forward(&client, &server));
-            forward(&server, &client);
-        });
+        for client in proxy.incoming().take(limit) {
+            accepted.fetch_add(1, SeqCst);
+            let (client, server) = (client.unwrap(), TcpStream::connect(target).unwrap());
+            forward(client.try_clone().unwrap(), server.try_clone().unwrap());
+            forward(server, client);
+        }
     });
     address
+}
+
+fn forward(mut from: TcpStream, mut to: TcpStream) {
+    thread::spawn(move || {
+        let _ = io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}
+
+/// Only forwards the connection of the driver when the executor joins.
+fn close_port_after_joining(options: &mut ExecutorOptions) -> String {
+    advertise_proxy(options, 1, Arc::default())
 }
 
 #[track_caller]
@@ -138,6 +148,32 @@ fn an_executor_that_the_others_cannot_reach_is_lost() {
     assert_each_row_arrived_once(&cluster.run(""));
     assert_names_port(&executor.wait().unwrap_err(), &address);
     assert_eq!(cluster.driver.executors().len(), 1);
+}
+
+#[test]
+fn concurrent_requests_for_the_files_of_an_executor_share_one_connection() {
+    let (accepted, after_shuffle) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (current, recorded) = (Arc::clone(&accepted), Arc::clone(&after_shuffle));
+
+    // Each task of the second stage opens two files of the other executor at once.
+    let relay = Relay::new(move |relay, start| {
+        if start.stage < 2 {
+            relay.wait_for_partner(start);
+        }
+        if (start.stage, start.order) == (2, 0) {
+            recorded.store(current.load(SeqCst), SeqCst);
+        }
+        Ok(())
+    });
+    let cluster = Cluster::start(1, relay.planner());
+    cluster.add_executor(|options| {
+        advertise_proxy(options, usize::MAX, accepted);
+    });
+    cluster.wait_for_members(2);
+
+    assert_each_row_arrived_once(&cluster.run(""));
+    // The other connection is that of the driver when the executor joins.
+    assert_eq!(after_shuffle.load(SeqCst), 2);
 }
 
 #[test]
