@@ -79,7 +79,7 @@ struct RosterState {
 struct Member {
     info: ExecutorInfo,
     messages: ToExecutor,
-    /// When it was last idle, ended a task or was found to compute, and its CPU time by then.
+    /// When it last was idle, ended a task, read records or computed, and its CPU time by then.
     last_progress: (Instant, Duration),
     /// Who has failed to reach its shuffle port since its last heartbeat. `None` is the driver.
     failed_probes: Vec<(Option<String>, control::Unreachable)>,
@@ -265,8 +265,8 @@ impl Roster {
         Some(loss)
     }
 
-    /// Whether the tasks of an executor have neither ended nor computed for `limit`, as when they
-    /// wait for a dead network file system.
+    /// Whether the tasks of an executor have not ended, read records or computed for `limit`, as when
+    /// they wait for a dead network file system.
     pub(super) fn is_stuck(&self, name: &str, now: Instant, limit: Duration) -> bool {
         let mut state = lock(&self.0);
         let Some(member) = state.members.get_mut(name) else {
@@ -302,16 +302,20 @@ impl Roster {
         if heartbeat.running_tasks > 0 {
             state.last_activity = Some(Instant::now());
         }
-        if let Some(member) = state.members.get_mut(name) {
-            member.info.cpu_time = Duration::from_micros(heartbeat.cpu_us);
-            if heartbeat.running_tasks == 0 {
-                member.record_progress(Instant::now());
+
+        let mut has_read = false;
+        for (run, records) in &heartbeat.records {
+            if let Some(run) = state.runs.get_mut(run) {
+                let before = run.records.insert(name.to_owned(), *records);
+                has_read |= before.unwrap_or(0) < *records;
             }
         }
 
-        for (run, records) in &heartbeat.records {
-            if let Some(run) = state.runs.get_mut(run) {
-                run.records.insert(name.to_owned(), *records);
+        if let Some(member) = state.members.get_mut(name) {
+            member.info.cpu_time = Duration::from_micros(heartbeat.cpu_us);
+            // A task that reads a slow source hardly uses the CPU.
+            if heartbeat.running_tasks == 0 || has_read {
+                member.record_progress(Instant::now());
             }
         }
     }
@@ -455,6 +459,27 @@ mod tests {
             assert!(!roster.is_stuck(name, joined + limit, limit), "{name}");
         }
         assert!(roster.is_stuck(&computing, joined + limit * 2, limit));
+    }
+
+    #[test]
+    fn an_executor_is_not_stuck_while_it_reads_a_slow_source() {
+        let roster = Roster::default();
+        roster.open_run(0);
+        let name = admit(&roster);
+        let limit = Duration::from_secs(600);
+
+        for (records, is_stuck) in [(0, true), (10, false), (20, false), (20, true)] {
+            let before = Instant::now();
+            std::thread::sleep(Duration::from_millis(1));
+            let heartbeat = control::Heartbeat {
+                running_tasks: 1,
+                records: [(0, records)].into(),
+                ..control::Heartbeat::default()
+            };
+            roster.record_heartbeat(&name, &heartbeat);
+
+            assert_eq!(roster.is_stuck(&name, before + limit, limit), is_stuck);
+        }
     }
 
     #[test]
