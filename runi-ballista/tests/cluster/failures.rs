@@ -4,7 +4,7 @@ use crate::relay::{CANARY, Relay, STAGES, assert_each_row_arrived_once, batch};
 use crate::support::{Cluster, Fault, Finished, Site};
 use datafusion::common::DataFusionError;
 use runi_ballista::{DistributedError, TaskExec, TaskFailure};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const FAILING_PARTITION: usize = 2;
 
@@ -13,8 +13,12 @@ fn details() -> Vec<u8> {
     (0..=u8::MAX).collect()
 }
 
-/// Fails the first `failures` attempts of one task. Also returns the number of its attempts.
-fn run_with_failures(stage: usize, failures: usize, is_transient: bool) -> (Finished, usize) {
+/// Fails the first `failures` attempts of one task. Also returns when its attempts started.
+fn run_with_failures(
+    stage: usize,
+    failures: usize,
+    is_transient: bool,
+) -> (Finished, Vec<Instant>) {
     let relay = Relay::new(move |_, start| {
         if (start.stage, start.partition) != (stage, FAILING_PARTITION) || start.attempt >= failures
         {
@@ -28,7 +32,9 @@ fn run_with_failures(stage: usize, failures: usize, is_transient: bool) -> (Fini
     });
 
     let finished = Cluster::start(2, relay.planner()).run("");
-    (finished, relay.attempts(stage, FAILING_PARTITION))
+    let starts = relay.starts(stage).into_iter();
+    let attempts = starts.filter(|start| start.partition == FAILING_PARTITION);
+    (finished, attempts.map(|start| start.time).collect())
 }
 
 #[track_caller]
@@ -55,7 +61,7 @@ fn a_transient_failure_only_repeats_its_task() {
         let (finished, attempts) = run_with_failures(stage, 2, true);
 
         assert_each_row_arrived_once(&finished);
-        assert_eq!((attempts, finished.activity.restarted_jobs), (3, 0));
+        assert_eq!((attempts.len(), finished.activity.restarted_jobs), (3, 0));
     }
 }
 
@@ -64,17 +70,16 @@ fn a_transient_failure_that_persists_fails_the_job() {
     let (finished, attempts) = run_with_failures(1, usize::MAX, true);
 
     assert_task_failed(finished);
-    assert!(attempts > 1);
+    assert!(attempts.len() > 1);
 }
 
 #[test]
 fn a_retry_waits_for_an_outage_to_pass() {
-    let (finished, _) = run_with_failures(0, 2, true);
+    let (_, starts) = run_with_failures(0, 2, true);
 
-    let attempts = finished.activity.attempts.iter();
-    let failures: Vec<_> = attempts.filter(|attempt| !attempt.succeeded).collect();
-    let pause = failures[1].ended_at.duration_since(failures[0].ended_at);
-    assert!(pause.unwrap() >= Duration::from_millis(100));
+    // A slow machine can only make the pause longer.
+    assert_eq!(starts.len(), 3);
+    assert!(starts[2] - starts[1] >= Duration::from_secs(1));
 }
 
 #[test]
@@ -83,7 +88,7 @@ fn other_failures_are_not_retried() {
         let (finished, attempts) = run_with_failures(stage, 1, false);
 
         assert_task_failed(finished);
-        assert_eq!(attempts, 1);
+        assert_eq!(attempts.len(), 1);
     }
 }
 

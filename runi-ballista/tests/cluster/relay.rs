@@ -6,6 +6,7 @@ use arrow::datatypes::UInt64Type;
 use datafusion::common::Result;
 use runi_ballista::{TaskExec, TaskRows, shuffle_by};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 /// Not counting the one that gathers the result.
 pub(crate) const STAGES: usize = 3;
@@ -28,6 +29,7 @@ pub(crate) struct Start {
     pub(crate) attempt: usize,
     /// The number of earlier starts in this stage.
     pub(crate) order: usize,
+    pub(crate) time: Instant,
 }
 
 type Hook = dyn Fn(&Relay, &Start) -> Result<()> + Send + Sync;
@@ -127,6 +129,7 @@ impl Relay {
             partition,
             attempt: earlier().filter(|it| it.partition == partition).count(),
             order: earlier().count(),
+            time: Instant::now(),
         };
 
         starts.push(start.clone());
