@@ -42,7 +42,7 @@ pub enum DistributedError {
     DriverLost(String),
 
     #[error("this executor has left the run, because {0}")]
-    Unfit(ExecutorFault),
+    Unhealthy(ExecutorFault),
 
     #[error("the join token is too easy to guess: it needs at least {0} random hexadecimal digits")]
     WeakToken(usize),

@@ -18,7 +18,8 @@ use tonic::transport::{ClientTlsConfig, Endpoint};
 /// The largest gRPC message. Documents and receipts grow with the number of splits.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
-/// The gRPC header in which an executor names itself.
+/// The gRPC header with the name of an executor: the caller of the scheduler, or the intended
+/// recipient of a probe.
 pub(crate) const EXECUTOR_HEADER: &str = "runi-executor";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -322,7 +322,7 @@ fn distribution_hint(error: &DistributedError) -> &'static str {
             _ => "check the address, and that the driver is running",
         },
         DistributedError::DriverLost(_) => "start the executor again if the run continues",
-        DistributedError::Unfit(_) => {
+        DistributedError::Unhealthy(_) => {
             "check its `--work-dir` and the resource limits of this machine, and start it again"
         }
         DistributedError::WeakToken(_) => "create one with `openssl rand -hex 32`",

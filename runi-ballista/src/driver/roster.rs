@@ -28,7 +28,7 @@ pub(super) enum Loss {
 
     /// The message of an [`ExecutorFault`](crate::ExecutorFault).
     #[error("{0}")]
-    Unfit(String),
+    Unhealthy(String),
 
     #[error(
         "{from} cannot reach its shuffle port at `{}` ({}); open that port, or correct the \

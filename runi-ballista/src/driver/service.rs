@@ -55,7 +55,7 @@ impl Control for ControlService {
         }
 
         if let Some(fault) = hello.fault.clone() {
-            return Err(reject(&state.roster, &host, &Loss::Unfit(fault)));
+            return Err(reject(&state.roster, &host, &Loss::Unhealthy(fault)));
         }
 
         let name = state.roster.next_name();
@@ -183,7 +183,7 @@ async fn follow(
             Some(executor_message::Kind::Unreachable(port)) => {
                 roster.record_unreachable(Some(name), &port);
             }
-            Some(executor_message::Kind::Leaving(fault)) => return Loss::Unfit(fault),
+            Some(executor_message::Kind::Leaving(fault)) => return Loss::Unhealthy(fault),
             Some(executor_message::Kind::Hello(_)) | None => {}
         }
     }

@@ -2,7 +2,7 @@
 //! files until the driver has finished.
 
 mod documents;
-mod fitness;
+mod health_check;
 pub(crate) mod task;
 
 use crate::control::control_client::ControlClient;
@@ -190,7 +190,7 @@ async fn join_and_work(
 
     let files = BallistaFlightService::new(state.work_directory.clone());
     let files = FlightServiceServer::new(files).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let files = InterceptedService::new(files, OwnName(name.0.clone()));
+    let files = InterceptedService::new(files, RecipientCheck(name.0.clone()));
     let incoming = listen(options.listener, &credentials)?;
     let router = Server::builder().add_service(files);
     let mut serving = std::pin::pin!(router.serve_with_incoming(incoming));
@@ -210,13 +210,13 @@ async fn join_and_work(
         Some(fault) = found_faults.recv() => {
             state.send(executor_message::Kind::Leaving(fault.to_string()));
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, &mut following).await;
-            return Err(DistributedError::Unfit(fault));
+            return Err(DistributedError::Unhealthy(fault));
         }
     };
 
     // Calls also fail when the driver exits normally, and its last message may still be under way.
-    let last_word = tokio::time::timeout(Duration::from_millis(500), following).await;
-    last_word.unwrap_or(Err(DistributedError::DriverLost(failure)))
+    let last_message = tokio::time::timeout(Duration::from_millis(500), following).await;
+    last_message.unwrap_or(Err(DistributedError::DriverLost(failure)))
 }
 
 /// Stops the tasks when the executor leaves, for whatever reason.
@@ -238,10 +238,10 @@ async fn join(options: &ExecutorOptions) -> Result<Membership, DistributedError>
     let channel = channel.map_err(failed)?;
 
     let (to_driver, messages) = mpsc::unbounded_channel();
-    let fault = fitness::check(&options.work_directory).err();
+    let fault = health_check::check(&options.work_directory).err();
     let hello = executor_message::Kind::Hello(control::Hello {
         build: options.build.clone(),
-        slots: u32::try_from(options.slots.max(1)).unwrap_or(u32::MAX),
+        slots: slot_count(options),
         task_memory: options.task_memory as u64,
         process_id: std::process::id(),
         shuffle_host: options.advertised.as_ref().map(|(host, _)| host.clone()),
@@ -328,6 +328,10 @@ fn join_error(status: Status) -> JoinError {
     }
 }
 
+fn slot_count(options: &ExecutorOptions) -> u32 {
+    u32::try_from(options.slots.max(1)).unwrap_or(u32::MAX)
+}
+
 /// The port at which the others reach this executor.
 fn shuffle_port(options: &ExecutorOptions) -> Result<u16, DistributedError> {
     if let Some((_, port)) = &options.advertised {
@@ -344,9 +348,8 @@ fn registration(
     welcome: &control::Welcome,
 ) -> Result<ExecutorRegistration, DistributedError> {
     let port = shuffle_port(options)?;
-    let slots = u32::try_from(options.slots.max(1)).unwrap_or(u32::MAX);
     let slots = ExecutorResource {
-        resource: Some(executor_resource::Resource::Vcores(slots)),
+        resource: Some(executor_resource::Resource::Vcores(slot_count(options))),
     };
     Ok(ExecutorRegistration {
         id: welcome.executor.clone(),
@@ -453,9 +456,9 @@ async fn poll_for_tasks(
 
 /// Refuses calls that are meant for another executor, which advertises the address of this one.
 #[derive(Clone)]
-struct OwnName(AsciiMetadataValue);
+struct RecipientCheck(AsciiMetadataValue);
 
-impl Interceptor for OwnName {
+impl Interceptor for RecipientCheck {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let expected = request.metadata().get(EXECUTOR_HEADER);
         if expected.is_some_and(|name| *name != self.0) {

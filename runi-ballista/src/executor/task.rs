@@ -1,7 +1,7 @@
 //! Runs one partition of one fragment inside of a Ballista task.
 
 use super::documents::JobEntry;
-use super::fitness::CheckedTask;
+use super::health_check::CheckedTask;
 use super::{ExecutorState, heartbeat, micros};
 use crate::control::{self, executor_message};
 use crate::host::{HostedJob, TaskPlan, encode_reason};

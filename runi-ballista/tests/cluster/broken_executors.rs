@@ -98,7 +98,7 @@ fn both_ends_learn_why_the_last_executor_has_left() {
     let on_executor = executor.wait().unwrap_err();
 
     assert!(matches!(on_driver, DistributedError::ExecutorsLost { .. }));
-    assert!(matches!(on_executor, DistributedError::Unfit(_)));
+    assert!(matches!(on_executor, DistributedError::Unhealthy(_)));
     for message in [on_driver.to_string(), on_executor.to_string()] {
         assert!(message.contains("its work directory"), "{message}");
         assert!(!message.contains('{'), "{message}");

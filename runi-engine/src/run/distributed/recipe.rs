@@ -75,7 +75,7 @@ pub(super) enum SecretValue {
 /// What the driver has found out about a source.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::run) struct SourceRecipe {
-    /// As an IPC stream without batches.
+    /// As a block of [`ipc`] without batches.
     pub(super) schema: Vec<u8>,
     pub(super) rows: Option<u64>,
     pub(super) bytes: u64,

@@ -218,9 +218,9 @@ struct DriverSource {
 
 impl DriverSource {
     fn open(recipe: &SourceRecipe) -> Result<OpenSource, EngineError> {
-        let stream = ipc::decode(recipe.schema.clone()).map_err(EngineError::context(READING))?;
+        let block = ipc::decode(recipe.schema.clone()).map_err(EngineError::context(READING))?;
         Ok(OpenSource {
-            schema: stream.schema(),
+            schema: block.schema(),
             drift: Vec::new(),
             rows: recipe.rows,
             reader: Box::new(Self {
