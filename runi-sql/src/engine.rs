@@ -493,7 +493,7 @@ mod tests {
     #[test]
     fn skipping_the_verification_does_not_hide_errors_from_a_later_check() {
         let engine = DataFusionEngine::default();
-        let sql = "select o.id from orders o where o.id in (select o.id from orders p)";
+        let sql = "select (select max(o.id) from orders p) as id from orders o";
 
         assert!(engine.verified_query(sql, &orders(), &Vec::new()).is_ok());
         assert!(engine.query(sql, &orders(), &Vec::new()).is_err());

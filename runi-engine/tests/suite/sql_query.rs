@@ -612,7 +612,7 @@ fn an_unnest_in_from_can_read_a_column() {
     let sql = "select id, part from trades, unnest(string_to_array(trades.email, ',')) as u(part)";
     assert_eq!(
         lineage(sql),
-        ["id string <- i:trades.id", "part string? <- t:trades.email"]
+        ["id string <- i:trades.id", "part string? <- o:trades.email"]
     );
 }
 
