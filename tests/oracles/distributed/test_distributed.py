@@ -14,10 +14,10 @@ import socket
 import ssl
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
-import boto3
 import duckdb
 import pytest
 from deltalake import DeltaTable
@@ -306,6 +306,71 @@ def test_of_two_executors_that_cannot_reach_each_other_one_stays(remote_job, net
     # Both stay if all tasks of each job happen to run on one executor.
     lost = [it for it in job.executors if "--advertise" in job.finish(it, exit=None)]
     assert len(lost) == ("--advertise" in output), output
+
+
+@pytest.mark.parametrize("network", [5], indirect=True)
+def test_the_kubernetes_manifest_in_the_docs(remote_job, network, tmp_path):
+    job = remote_job
+    job.bucket.client.create_bucket(Bucket="lake")
+    job.replace("Runi.toml", "env.dev", "env.prod")
+    job.move_quarantine_to_bucket()
+    secrets = {
+        "lake": {"key": servers.S3_SECRET_KEY},
+        "orders-token": {"token": TOKEN["RUNI_EXECUTOR_TOKEN"]},
+    }
+    job_set = JobSet(job, network, tmp_path / "pods", secrets)
+
+    # The second run is fresh, and finds the volume of the first.
+    for _ in range(2):
+        executors = job_set.start("executors")
+        (driver,) = job_set.start("driver")
+
+        assert "warning" not in (output := job.finish(driver)), output
+        for executor in executors:
+            job.finish(executor)
+        job.assert_complete()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="executors need slices")
+def test_a_cluster_stages_below_the_prefix_of_the_herd(runi, tmp_path):
+    with (
+        servers.run_minio(tmp_path / "minio", "127.0.0.1") as endpoint,
+        # The agent's sockets need a short path.
+        tempfile.TemporaryDirectory() as home,
+    ):
+        job = Job(runi, tmp_path, bucket=MinIo(endpoint))
+        job.move_quarantine_to_bucket()
+        job.env |= dict.fromkeys(["HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"], home)
+
+        host = endpoint.replace("http://127.0.0.1", "localhost")
+        herd = f'name = "shop"\n[isolation]\nnetwork = ["{host}"]\n'
+        job.write("herds/shop.herd", herd)
+        job.replace("Runi.toml", endpoint, f"http://{host}")
+        staging = '[env.dev]\nstaging = "s3://bucket/staging"\n'
+        job.replace("Runi.toml", "[env.dev.stores]", f"{staging}[env.dev.stores]")
+        job.replace(
+            "features/load.dsl",
+            "Scenario: Load\n",
+            "@herd(shop)\nScenario: Load\n  @resources(executors=2, cpu=0.5, memory=1GiB)\n",
+        )
+        job.replace("Runi.toml", "secret://s3/key", "secret://shop/key")
+
+        staged = set()
+        with job.cluster():
+            command = [runi, "cluster", "secret", "set", "shop/key"]
+            key = servers.S3_SECRET_KEY.encode()
+            env = os.environ | job.env
+            subprocess.run(command, input=key, cwd=job.root, env=env, check=True)
+
+            run = job.start("apply", "--wait")
+            while run.poll() is None:
+                staged.update(job.bucket.all_keys("staging/"))
+                time.sleep(0.05)
+            job.finish(run)
+
+        assert staged
+        assert all(key.startswith("staging/shop/tests/dev/") for key in staged)
+        job.assert_complete()
 
 
 def fail_without(job, hidden, *options):
