@@ -93,6 +93,9 @@ fn documented_record(line: &str) -> Option<String> {
 fn runner(
     executors: Option<Arc<Executors>>,
 ) -> Runner<ScenarioDatabase, impl MakeConnection<Conn = ScenarioDatabase>> {
+    // Starting them blocks on a future, which is not allowed inside the runner's own executor.
+    Executors::of_environment();
+
     let mut runner = Runner::new(move || {
         let database = ScenarioDatabase {
             tables: BTreeMap::new(),

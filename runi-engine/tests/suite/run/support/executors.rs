@@ -69,7 +69,7 @@ impl Executors {
     }
 
     /// The pool that all tests share if `RUNI_TEST_EXECUTORS` is set.
-    pub(super) fn of_environment() -> Option<&'static Self> {
+    pub(crate) fn of_environment() -> Option<&'static Self> {
         OF_ENVIRONMENT.as_ref()
     }
 
