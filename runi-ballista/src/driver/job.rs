@@ -35,8 +35,12 @@ const MAX_FAILURES: usize = 10;
 /// The maximum number of executors that may be lost during a job, for each one that it had.
 const MAX_LOSSES_PER_EXECUTOR: usize = 10;
 
-/// A job has stalled if no executor has had a task for the heartbeat timeout plus this long. Idle
-/// ones ask every second.
+/// A task that has lost this many executors is assumed to crash or block any other, too. Ballista
+/// would retry it forever.
+const MAX_LOSSES_PER_TASK: usize = 5;
+
+/// A job has stalled if it leaves a slot unused and runs no task, for the heartbeat timeout plus this
+/// long. An executor with a free slot asks for work every second.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(200);
@@ -103,7 +107,7 @@ impl Job {
         let roster = &self.state.roster;
         let (mut failures, mut unexplained) = (0, 0);
         loop {
-            let lost_before = roster.health().lost;
+            let lost_before = roster.health(self.document.id).lost;
             let reason = match self.submit(Arc::clone(&plan), fragments.len() - 1).await {
                 Ok(rows) => return Ok(rows),
                 Err(Failure::Final(error)) => return Err(error),
@@ -111,7 +115,7 @@ impl Job {
             };
 
             failures += 1;
-            unexplained += usize::from(roster.health().lost == lost_before);
+            unexplained += usize::from(roster.health(self.document.id).lost == lost_before);
             if failures == MAX_FAILURES || unexplained == MAX_UNEXPLAINED_FAILURES {
                 return Err(DistributedError::JobFailed {
                     attempts: failures,
@@ -148,6 +152,7 @@ impl Job {
         let mut submitted = Submitted {
             state: Arc::clone(&self.state),
             id: id.map_err(Failure::Final)?,
+            document: self.document.id,
             has_ended: false,
         };
         let files = submitted.wait(updates).await?;
@@ -173,6 +178,7 @@ impl Job {
 struct Submitted {
     state: Arc<DriverState>,
     id: JobId,
+    document: u64,
     has_ended: bool,
 }
 
@@ -182,7 +188,7 @@ impl Submitted {
         &mut self,
         mut updates: mpsc::Receiver<protobuf::JobStatus>,
     ) -> Result<Vec<PartitionLocation>, Failure> {
-        let (submitted_at, before) = (Instant::now(), self.state.roster.health());
+        let (submitted_at, before) = (Instant::now(), self.state.roster.health(self.document));
 
         loop {
             // Ballista drops an update if the channel is full, so the status is also polled.
@@ -217,15 +223,23 @@ impl Submitted {
     }
 
     fn check_progress(&self, submitted_at: Instant, before: &Health) -> Result<(), Failure> {
-        let health = self.state.roster.health();
+        let health = self.state.roster.health(self.document);
         let idle = health
-            .last_activity
+            .idle_since
             .unwrap_or(submitted_at)
             .max(submitted_at)
             .elapsed();
 
         let lost = health.lost - before.lost;
         let last_loss = health.last_loss.unwrap_or(Loss::Closed);
+        if health.task_losses >= MAX_LOSSES_PER_TASK {
+            return Err(Failure::Final(DistributedError::JobFailed {
+                attempts: health.task_losses,
+                reason: format!(
+                    "the same task keeps losing its executor, the last one because {last_loss}"
+                ),
+            }));
+        }
         if lost > MAX_LOSSES_PER_EXECUTOR * before.members.max(1) {
             return Err(Failure::Final(DistributedError::JobFailed {
                 attempts: lost,

@@ -121,8 +121,8 @@ impl Driver {
         self.state.roster.members()
     }
 
-    /// Blocks until `expected` executors have joined, and returns the members. Those that were
-    /// rejected because they cannot work count as joined, but there is at least one member.
+    /// Blocks until `expected` executors have joined, and returns the members. A machine whose
+    /// executors cannot work counts as one of them, but there is at least one member.
     ///
     /// # Errors
     /// After [`DriverOptions::join_timeout`], or once `interrupt` is set.
@@ -135,7 +135,8 @@ impl Driver {
         let mut next_report = WAIT_REPORT_INTERVAL;
         loop {
             let members = self.executors();
-            let needed = expected.saturating_sub(self.state.roster.rejected()).max(1);
+            let rejected = self.state.roster.rejected_hosts();
+            let needed = expected.saturating_sub(rejected).max(1);
             if members.len() >= needed {
                 return Ok(members);
             }
@@ -293,6 +294,8 @@ impl DriverState {
 impl Drop for Published {
     fn drop(&mut self) {
         lock(&self.state.documents).remove(&self.id);
+        self.state.roster.close(self.id);
+
         let document = control::DocumentId { id: self.id };
         let released = driver_message::Kind::Released(document);
         self.state.roster.broadcast(&released);
@@ -327,6 +330,7 @@ impl DriverRun {
             run: self.document.id,
             document: state.publish(document),
         };
+        state.roster.open_job(job.document.id);
 
         let mut running = JoinSet::new();
         running.spawn_on(job.execute(plan), &state.runtime);
@@ -346,11 +350,5 @@ impl DriverRun {
     pub fn with_activity<T>(&self, read: impl FnOnce(&RunActivity) -> T) -> T {
         let roster = &self.document.state.roster;
         roster.with_run(self.document.id, |activity| read(activity))
-    }
-}
-
-impl Drop for DriverRun {
-    fn drop(&mut self) {
-        self.document.state.roster.close_run(self.document.id);
     }
 }

@@ -3,7 +3,7 @@
 use super::activity::{ExecutorInfo, RunActivity, TaskAttempt};
 use crate::control::{self, DriverMessage, driver_message};
 use runi_model::lock;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc;
@@ -56,6 +56,11 @@ impl Loss {
         let from = "the driver".to_owned();
         Self::Unreachable { from, port }
     }
+
+    /// Whether a running task may be the cause, for example by exhausting the memory.
+    fn counts_against_tasks(&self) -> bool {
+        matches!(self, Self::Closed | Self::Silent | Self::Stuck)
+    }
 }
 
 #[derive(Default)]
@@ -65,20 +70,34 @@ pub(super) struct Roster(Mutex<RosterState>);
 struct RosterState {
     members: BTreeMap<String, Member>,
     names: usize,
-    /// The number of executors that have tried to join, but cannot work.
-    rejected: usize,
+    /// The machines whose executors have tried to join, but cannot work. Attempts are not counted,
+    /// because a supervisor keeps restarting such an executor.
+    rejected_hosts: BTreeSet<String>,
     lost: usize,
     last_loss: Option<Loss>,
-    /// When an executor last joined, left, or had a task.
-    last_activity: Option<Instant>,
+    /// When an executor last joined or left.
+    last_change: Option<Instant>,
     is_finished: bool,
     /// By the ID of their documents.
     runs: HashMap<u64, RunActivity>,
+    /// By the ID of their documents.
+    jobs: HashMap<u64, JobState>,
+}
+
+#[derive(Default)]
+struct JobState {
+    /// When an executor last reported one of its tasks.
+    last_running: Option<Instant>,
+    /// The number of executors that were lost while they ran each task.
+    losses: HashMap<control::TaskId, usize>,
 }
 
 struct Member {
     info: ExecutorInfo,
     messages: ToExecutor,
+    running_tasks: Vec<control::TaskId>,
+    /// When it last had no free slot, or ended a task.
+    last_busy: Instant,
     /// When it last was idle, ended a task, read records or computed, and its CPU time by then.
     last_progress: (Instant, Duration),
     /// Who has failed to reach its shuffle port since its last heartbeat. `None` is the driver.
@@ -143,7 +162,10 @@ pub(super) struct Health {
     /// The number of executors that were lost so far.
     pub(super) lost: usize,
     pub(super) last_loss: Option<Loss>,
-    pub(super) last_activity: Option<Instant>,
+    /// The most executors that any one task of the job has lost.
+    pub(super) task_losses: usize,
+    /// Since when the job has had no running task although a slot was free, or no executor at all.
+    pub(super) idle_since: Option<Instant>,
 }
 
 impl Roster {
@@ -178,6 +200,8 @@ impl Roster {
         let member = Member {
             info,
             messages,
+            running_tasks: Vec::new(),
+            last_busy: Instant::now(),
             last_progress: (Instant::now(), Duration::ZERO),
             failed_probes: Vec::new(),
             unreachable_host: None,
@@ -189,15 +213,15 @@ impl Roster {
         }
 
         state.members.insert(name.to_owned(), member);
-        state.last_activity = Some(Instant::now());
+        state.last_change = Some(Instant::now());
     }
 
-    pub(super) fn record_rejection(&self) {
-        lock(&self.0).rejected += 1;
+    pub(super) fn record_rejection(&self, host: &str) {
+        lock(&self.0).rejected_hosts.insert(host.to_owned());
     }
 
-    pub(super) fn rejected(&self) -> usize {
-        lock(&self.0).rejected
+    pub(super) fn rejected_hosts(&self) -> usize {
+        lock(&self.0).rejected_hosts.len()
     }
 
     /// Removes an executor, and tells it why in case it is still alive. Returns whether it was lost,
@@ -210,9 +234,17 @@ impl Roster {
         let message = format!("it has declared this executor lost, because {reason}");
         let _ = member.messages.send(Err(Status::aborted(message)));
 
+        if reason.counts_against_tasks() {
+            for task in member.running_tasks {
+                if let Some(job) = state.jobs.get_mut(&task.job) {
+                    *job.losses.entry(task).or_default() += 1;
+                }
+            }
+        }
+
         state.lost += 1;
         state.last_loss = Some(reason.clone());
-        state.last_activity = Some(Instant::now());
+        state.last_change = Some(Instant::now());
         for run in state.runs.values_mut() {
             run.lost_executors.push(name.to_owned());
         }
@@ -228,13 +260,19 @@ impl Roster {
         state.members.values().map(|it| it.info.clone()).collect()
     }
 
-    pub(super) fn health(&self) -> Health {
+    pub(super) fn health(&self, job: u64) -> Health {
         let state = lock(&self.0);
+        let job = state.jobs.get(&job);
+        let task_losses = job.and_then(|job| job.losses.values().copied().max());
+
+        let last_running = job.and_then(|job| job.last_running);
+        let slot_free_since = state.members.values().map(|it| it.last_busy).min();
         Health {
             members: state.members.len(),
             lost: state.lost,
             last_loss: state.last_loss.clone(),
-            last_activity: state.last_activity,
+            task_losses: task_losses.unwrap_or(0),
+            idle_since: last_running.max(slot_free_since).max(state.last_change),
         }
     }
 
@@ -299,8 +337,10 @@ impl Roster {
 
     pub(super) fn record_heartbeat(&self, name: &str, heartbeat: &control::Heartbeat) {
         let mut state = lock(&self.0);
-        if heartbeat.running_tasks > 0 {
-            state.last_activity = Some(Instant::now());
+        for task in &heartbeat.running_tasks {
+            if let Some(job) = state.jobs.get_mut(&task.job) {
+                job.last_running = Some(Instant::now());
+            }
         }
 
         let mut has_read = false;
@@ -313,8 +353,13 @@ impl Roster {
 
         if let Some(member) = state.members.get_mut(name) {
             member.info.cpu_time = Duration::from_micros(heartbeat.cpu_us);
+            member.running_tasks.clone_from(&heartbeat.running_tasks);
+            if member.running_tasks.len() >= member.info.slots {
+                member.last_busy = Instant::now();
+            }
+
             // A task that reads a slow source hardly uses the CPU.
-            if heartbeat.running_tasks == 0 || has_read {
+            if member.running_tasks.is_empty() || has_read {
                 member.record_progress(Instant::now());
             }
         }
@@ -323,6 +368,7 @@ impl Roster {
     pub(super) fn record_task(&self, name: &str, task: &control::TaskEnded) {
         let mut state = lock(&self.0);
         if let Some(member) = state.members.get_mut(name) {
+            member.last_busy = Instant::now();
             member.record_progress(Instant::now());
         }
 
@@ -365,8 +411,15 @@ impl Roster {
         state.runs.insert(run, activity);
     }
 
-    pub(super) fn close_run(&self, run: u64) {
-        lock(&self.0).runs.remove(&run);
+    pub(super) fn open_job(&self, job: u64) {
+        lock(&self.0).jobs.insert(job, JobState::default());
+    }
+
+    /// Forgets the run or the job of a document.
+    pub(super) fn close(&self, document: u64) {
+        let mut state = lock(&self.0);
+        state.runs.remove(&document);
+        state.jobs.remove(&document);
     }
 
     /// Changes to a run that was closed are discarded.
@@ -382,10 +435,13 @@ impl Roster {
 mod tests {
     use super::super::activity::StageInfo;
     use super::*;
-    use std::collections::BTreeSet;
 
     fn admit_from(roster: &Roster, host: &str) -> String {
-        let (name, hello) = (roster.next_name(), control::Hello::default());
+        let name = roster.next_name();
+        let hello = control::Hello {
+            slots: 2,
+            ..control::Hello::default()
+        };
         roster.admit(&name, host.to_owned(), &hello, mpsc::unbounded_channel().0);
         name
     }
@@ -445,7 +501,7 @@ mod tests {
             (&idle, 0, 1),
         ] {
             let heartbeat = control::Heartbeat {
-                running_tasks,
+                running_tasks: vec![control::TaskId::default(); running_tasks],
                 cpu_us: cpu_seconds * 1_000_000,
                 ..control::Heartbeat::default()
             };
@@ -472,13 +528,43 @@ mod tests {
             let before = Instant::now();
             std::thread::sleep(Duration::from_millis(1));
             let heartbeat = control::Heartbeat {
-                running_tasks: 1,
+                running_tasks: vec![control::TaskId::default()],
                 records: [(0, records)].into(),
                 ..control::Heartbeat::default()
             };
             roster.record_heartbeat(&name, &heartbeat);
 
             assert_eq!(roster.is_stuck(&name, before + limit, limit), is_stuck);
+        }
+    }
+
+    #[test]
+    fn a_job_is_only_idle_while_it_leaves_a_slot_unused() {
+        let (roster, own, other) = (Roster::default(), 1, 2);
+        let name = admit(&roster);
+        roster.open_job(own);
+        roster.open_job(other);
+
+        for (jobs, is_idle) in [
+            (vec![], true),
+            (vec![other], true),
+            (vec![other, other], false),
+            (vec![own], false),
+        ] {
+            let before = Instant::now();
+            std::thread::sleep(Duration::from_millis(1));
+            let task = |job: &u64| control::TaskId {
+                job: *job,
+                ..control::TaskId::default()
+            };
+            let heartbeat = control::Heartbeat {
+                running_tasks: jobs.iter().map(task).collect(),
+                ..control::Heartbeat::default()
+            };
+            roster.record_heartbeat(&name, &heartbeat);
+
+            let idle_since = roster.health(own).idle_since;
+            assert_eq!(idle_since <= Some(before), is_idle, "{jobs:?}");
         }
     }
 

@@ -149,7 +149,7 @@ impl Candidate {
 
 /// Warns about an executor that cannot work, and returns the answer for it.
 fn reject(roster: &Roster, host: &str, reason: &Loss) -> Status {
-    roster.record_rejection();
+    roster.record_rejection(host);
     tracing::warn!(host, "rejected an executor, because {reason}");
     Status::aborted(reason.to_string())
 }
@@ -224,7 +224,7 @@ mod tests {
 
         // A message is always ready, so the executor is never silent.
         let heartbeat = executor_message::Kind::Heartbeat(control::Heartbeat {
-            running_tasks: 1,
+            running_tasks: vec![control::TaskId::default()],
             ..control::Heartbeat::default()
         });
         let kind = Some(heartbeat);

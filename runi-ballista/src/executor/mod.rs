@@ -30,11 +30,12 @@ use ballista_executor::metrics::LoggingMetricsCollector;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use documents::Documents;
 use runi_io::sealed::RunKey;
+use runi_model::lock;
 use std::io;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use task::StageEngine;
@@ -121,7 +122,7 @@ pub(crate) struct ExecutorState {
     peers: Arc<Peers>,
     to_driver: mpsc::UnboundedSender<ExecutorMessage>,
     faults: mpsc::UnboundedSender<ExecutorFault>,
-    running_tasks: AtomicU32,
+    running_tasks: Mutex<Vec<control::TaskId>>,
     /// Makes Ballista's loop call the scheduler without waiting for its timer.
     poll_now: Arc<Notify>,
     /// Ballista's own threads have too little stack.
@@ -182,7 +183,7 @@ async fn join_and_work(
         peers: Arc::new(peers),
         to_driver,
         faults,
-        running_tasks: AtomicU32::new(0),
+        running_tasks: Mutex::default(),
         poll_now: Arc::default(),
         task_runtime,
     });
@@ -396,7 +397,7 @@ async fn send_heartbeats(state: &ExecutorState) {
 fn heartbeat(state: &ExecutorState) -> executor_message::Kind {
     let cpu_time = cpu_time::ProcessTime::try_now().map(|time| time.as_duration());
     executor_message::Kind::Heartbeat(control::Heartbeat {
-        running_tasks: state.running_tasks.load(Relaxed),
+        running_tasks: lock(&state.running_tasks).clone(),
         cpu_us: micros(cpu_time.unwrap_or_default()),
         records: state.documents.records(),
     })

@@ -28,9 +28,9 @@ use datafusion::physical_plan::replace_children_if_necessary;
 use datafusion::physical_plan::stream::RecordBatchReceiverStreamBuilder;
 use datafusion::prelude::SessionConfig;
 use futures::{FutureExt, TryStreamExt};
+use runi_model::lock;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -112,7 +112,9 @@ pub(crate) struct TaskRunner(Arc<Task>);
 
 impl TaskRunner {
     fn new(task: Task) -> Self {
-        task.state.running_tasks.fetch_add(1, Relaxed);
+        lock(&task.state.running_tasks).push(task.id());
+        // The task may crash this process before the next regular heartbeat.
+        task.state.send(heartbeat(&task.state));
         Self(Arc::new(task))
     }
 
@@ -128,7 +130,10 @@ impl TaskRunner {
 
 impl Drop for TaskRunner {
     fn drop(&mut self) {
-        self.0.state.running_tasks.fetch_sub(1, Relaxed);
+        let mut running = lock(&self.0.state.running_tasks);
+        if let Some(index) = running.iter().position(|id| *id == self.0.id()) {
+            running.swap_remove(index);
+        }
         self.0.state.poll_now.notify_one();
     }
 }
@@ -163,6 +168,14 @@ impl TaskIo {
 }
 
 impl Task {
+    fn id(&self) -> control::TaskId {
+        control::TaskId {
+            job: self.stage.job,
+            stage: self.stage.number,
+            partition: self.partition as u32,
+        }
+    }
+
     async fn run(
         self: Arc<Self>,
         context: Arc<TaskContext>,

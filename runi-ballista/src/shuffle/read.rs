@@ -225,3 +225,28 @@ impl ChannelReader {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest_of(outputs: [u8; 2], inputs: [Option<u8>; 2]) -> Option<Digest> {
+        let trailers = [0, 1].map(|producer| Trailer {
+            output: [outputs[producer]; 32],
+            inputs: vec![inputs[producer].map(|input| [input; 32])],
+        });
+        agreed_digest(trailers.iter()).ok()
+    }
+
+    #[test]
+    fn producers_must_have_read_the_same_attempts() {
+        assert!(digest_of([1, 2], [Some(7), Some(7)]).is_some());
+        assert!(digest_of([1, 2], [Some(7), None]).is_some());
+        assert!(digest_of([1, 2], [Some(7), Some(8)]).is_none());
+    }
+
+    #[test]
+    fn an_attempt_with_other_rows_changes_the_digest() {
+        assert_ne!(digest_of([1, 2], [None; 2]), digest_of([1, 3], [None; 2]));
+    }
+}

@@ -1,13 +1,13 @@
 //! An executor that is alive but cannot work is taken out of the run.
 
 use crate::relay::{Relay, assert_each_row_arrived_once, batch};
-use crate::support::{Cluster, PATIENCE, listen};
+use crate::support::{Cluster, HANG_TIMEOUT, listen};
 use datafusion::physical_plan::collect;
 use runi_ballista::{DistributedError, ExecutorOptions, TaskExec};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -37,12 +37,15 @@ fn advertise_proxy(
     thread::spawn(move || {
         for client in proxy.incoming().take(limit) {
             accepted.fetch_add(1, SeqCst);
-            let (client, server) = (client.unwrap(), TcpStream::connect(target).unwrap());
-            forward(client.try_clone().unwrap(), server.try_clone().unwrap());
-            forward(server, client);
+            splice(client.unwrap(), TcpStream::connect(target).unwrap());
         }
     });
     address
+}
+
+fn splice(client: TcpStream, server: TcpStream) {
+    forward(client.try_clone().unwrap(), server.try_clone().unwrap());
+    forward(server, client);
 }
 
 fn forward(mut from: TcpStream, mut to: TcpStream) {
@@ -126,9 +129,67 @@ fn executors_that_cannot_work_are_rejected_and_not_waited_for() {
     assert!(message.contains("its work directory"), "{message}");
 
     let interrupt = AtomicBool::new(false);
-    let members = cluster.driver.wait_for_executors(4, &interrupt).unwrap();
+    let members = cluster.driver.wait_for_executors(2, &interrupt).unwrap();
     assert_eq!(members.len(), 1);
     assert_each_row_arrived_once(&cluster.run(""));
+}
+
+#[test]
+fn the_restarts_of_a_rejected_executor_count_once() {
+    let cluster = Cluster::without_executors(Duration::ZERO, Relay::without_faults().planner());
+    cluster.add_executor(|_| {});
+    cluster.wait_for_members(1);
+
+    for _ in 0..3 {
+        let executor = cluster.add_executor(|options| break_directory(&options.work_directory));
+        executor.wait().unwrap_err();
+    }
+
+    let result = cluster
+        .driver
+        .wait_for_executors(3, &AtomicBool::new(false));
+    assert!(
+        matches!(result, Err(DistributedError::TooFewExecutors { .. })),
+        "{result:?}"
+    );
+}
+
+#[test]
+fn a_job_ends_although_a_connection_to_its_scheduler_breaks() {
+    let connections = Arc::new(Mutex::new(Vec::<TcpStream>::new()));
+    let open = Arc::clone(&connections);
+    let relay = Relay::new(move |relay, start| {
+        if start.stage == 0 && start.order < 2 {
+            relay.wait_for_partner(start);
+            for connection in open.lock().unwrap().drain(..) {
+                connection.shutdown(Shutdown::Both).unwrap();
+            }
+        }
+        Ok(())
+    });
+
+    // The proxy still accepts new connections afterwards.
+    let cluster = Cluster::start(1, relay.planner());
+    let executor = cluster.add_executor(|options| {
+        let proxy = listen();
+        let address = proxy.local_addr().unwrap().to_string();
+        let driver = std::mem::replace(&mut options.driver, address);
+        thread::spawn(move || {
+            for client in proxy.incoming() {
+                let client = client.unwrap();
+                connections
+                    .lock()
+                    .unwrap()
+                    .push(client.try_clone().unwrap());
+                splice(client, TcpStream::connect(&driver).unwrap());
+            }
+        });
+    });
+    cluster.wait_for_members(2);
+
+    assert_each_row_arrived_once(&cluster.run(""));
+    let error = executor.wait().unwrap_err();
+    assert!(matches!(error, DistributedError::DriverLost(_)), "{error}");
 }
 
 #[test]
@@ -218,7 +279,7 @@ fn tasks_do_not_wait_for_each_other_if_the_blocking_pool_cannot_grow() {
         .build()
         .unwrap();
     let rows = collect(plan, Arc::default());
-    let rows = runtime.block_on(async { tokio::time::timeout(PATIENCE, rows).await });
+    let rows = runtime.block_on(async { tokio::time::timeout(HANG_TIMEOUT, rows).await });
 
     runtime.shutdown_background();
     assert_eq!(rows.expect("the test hangs").unwrap().len(), BATCHES);

@@ -123,3 +123,19 @@ fn a_job_fails_if_no_replacement_joins() {
         "{result:?}"
     );
 }
+
+#[test]
+fn a_task_that_kills_each_executor_fails_its_job() {
+    let relay = Relay::new(|_, start| {
+        if (start.stage, start.partition) == (0, 1) {
+            start.site.kill_executor();
+        }
+        Ok(())
+    });
+
+    let error = Cluster::start(7, relay.planner())
+        .run("")
+        .result
+        .unwrap_err();
+    assert!(error.to_string().contains("the same task"), "{error}");
+}

@@ -1,6 +1,6 @@
 //! Plans of DataFusion have the same rows on executors as in one process.
 
-use crate::support::{Cluster, Site, block_on};
+use crate::support::{Cluster, Plan, Site, block_on};
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringViewArray};
 use arrow::datatypes::DataType;
 use arrow::util::display::array_value_to_string;
@@ -64,11 +64,12 @@ fn session(calls: &Arc<AtomicUsize>) -> SessionContext {
 /// The documents of its jobs are SQL.
 fn cluster(calls: &Arc<AtomicUsize>) -> Cluster {
     let calls = Arc::clone(calls);
-    Cluster::start(2, move |_: &Site, sql: &str| {
-        let session = session(&calls);
-        let plan = async { session.sql(sql).await?.create_physical_plan().await };
-        futures::executor::block_on(plan).unwrap()
-    })
+    Cluster::start(2, move |_: &Site, sql: &str| plan(&session(&calls), sql))
+}
+
+fn plan(session: &SessionContext, sql: &str) -> Plan {
+    let plan = async { session.sql(sql).await?.create_physical_plan().await };
+    futures::executor::block_on(plan).unwrap()
 }
 
 fn lines(batches: &[RecordBatch]) -> Vec<Vec<String>> {
@@ -110,10 +111,40 @@ fn aggregates_joins_and_windows() {
             "select count(distinct g), count(distinct label) from t",
             "select a.n, b.label from t a join t b on a.g = b.n",
             "select n, lag(g) ignore nulls over (partition by label order by n) from t",
+            "select n, sum(n) filter (where g > 3) over (order by n) from t",
             "with recursive up as (select 1 as n union all select n + 1 from up where n < 5) \
              select up.n, t.label from up join t on up.n = t.n",
         ],
     );
+}
+
+#[test]
+fn a_stage_with_many_inputs_survives_the_loss_of_all_of_them() {
+    const INPUTS: usize = 5;
+
+    let counts = "(select g, count(*) from t group by g)";
+    let joins = (1..INPUTS).map(|n| format!(" join {counts} t{n} on t0.g = t{n}.g"));
+    let sql = format!("select t0.g from {counts} t0{}", String::from_iter(joins));
+
+    // The scans of `t` have three tasks each, so the next one is the first of the joins.
+    let planned_tasks = AtomicUsize::new(0);
+    let cluster = Cluster::start(2, move |site: &Site, sql: &str| {
+        if site.executor.is_some() && planned_tasks.fetch_add(1, SeqCst) == 3 * INPUTS {
+            site.kill_executor();
+        }
+
+        let mut state = session(&Arc::default()).state();
+        let optimizer = &mut state.config_mut().options_mut().optimizer;
+        optimizer.hash_join_single_partition_threshold = 0;
+        optimizer.hash_join_single_partition_threshold_rows = 0;
+        plan(&state.into(), sql)
+    });
+
+    let finished = cluster.run(&sql);
+    assert_eq!(lines(&finished.result.unwrap()).len(), 7);
+    assert_eq!(finished.activity.stages.len(), INPUTS + 2);
+    assert_eq!(finished.activity.lost_executors.len(), 1);
+    assert_eq!(finished.activity.restarted_jobs, 0);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Only a test that hangs waits this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(240);
 
 const BUILD: &str = "build 1";
 
@@ -41,7 +41,7 @@ impl Cluster {
         executors: usize,
         planner: impl Fn(&Site, &str) -> Plan + Send + Sync + 'static,
     ) -> Self {
-        let cluster = Self::without_executors(PATIENCE, planner);
+        let cluster = Self::without_executors(HANG_TIMEOUT, planner);
         for _ in 0..executors {
             cluster.add_executor(|_| {});
         }
@@ -96,7 +96,7 @@ impl Cluster {
             slots: 1,
             task_memory: 64 << 20,
             work_directory,
-            join_timeout: PATIENCE,
+            join_timeout: HANG_TIMEOUT,
             interrupt,
         };
         configure(&mut options);
@@ -243,7 +243,7 @@ pub(crate) fn listen() -> TcpListener {
 pub(crate) fn wait_until(mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     while !holds() {
-        assert!(started.elapsed() < PATIENCE, "the test hangs");
+        assert!(started.elapsed() < HANG_TIMEOUT, "the test hangs");
         thread::sleep(Duration::from_millis(2));
     }
 }
@@ -251,6 +251,7 @@ pub(crate) fn wait_until(mut holds: impl FnMut() -> bool) {
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build().unwrap();
-    let result = runtime.block_on(async { tokio::time::timeout(PATIENCE, Box::pin(work)).await });
+    let result =
+        runtime.block_on(async { tokio::time::timeout(HANG_TIMEOUT, Box::pin(work)).await });
     result.expect("the test hangs")
 }
