@@ -14,7 +14,7 @@ use runi_model::ir::StorageFormat;
 use std::io::{self, BufReader};
 
 /// The size of the reads from a part, in bytes.
-const BUFFER: usize = 512 << 10;
+pub(crate) const BUFFER: usize = 512 << 10;
 
 impl FileEncoding {
     /// Whether [`FileEncoding::concatenate`] supports this encoding.

@@ -19,8 +19,12 @@ pub struct EncodedFile {
 }
 
 /// Computes the digest of the bytes that are written.
-pub struct HashingOutput {
-    file: BufWriter<File>,
+pub struct HashingOutput(BufWriter<HashedFile>);
+
+/// It is behind the buffer, because BLAKE3 only uses SIMD well on large inputs, and the Parquet
+/// writer passes on 8 KiB at a time.
+struct HashedFile {
+    file: File,
     hasher: blake3::Hasher,
     bytes: u64,
     sync: BackgroundSync,
@@ -71,34 +75,45 @@ impl BackgroundSync {
 
 impl HashingOutput {
     pub fn new(file: File) -> Self {
-        Self {
-            file: BufWriter::with_capacity(BUFFER, file),
+        let file = HashedFile {
+            file,
             hasher: blake3::Hasher::new(),
             bytes: 0,
             sync: BackgroundSync::default(),
-        }
+        };
+        Self(BufWriter::with_capacity(BUFFER, file))
     }
 
     /// Waits until all bytes are on the disk.
-    pub fn finish(mut self) -> io::Result<EncodedFile> {
-        self.sync.wait()?;
-        self.file
-            .into_inner()
-            .map_err(io::IntoInnerError::into_error)?
-            .sync_all()?;
+    pub fn finish(self) -> io::Result<EncodedFile> {
+        let mut output = self.0.into_inner()?;
+        output.sync.wait()?;
+        output.file.sync_all()?;
+
         Ok(EncodedFile {
-            bytes: self.bytes,
-            digest: digest(self.hasher.finalize()),
+            bytes: output.bytes,
+            digest: digest(output.hasher.finalize()),
         })
     }
 }
 
 impl Write for HashingOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Write for HashedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.sync.start(&self.file, self.bytes)?;
+
         let written = self.file.write(bytes)?;
         self.hasher.update(bytes.get(..written).unwrap_or(bytes));
         self.bytes += written as u64;
-        self.sync.start(self.file.get_ref(), self.bytes)?;
         Ok(written)
     }
 

@@ -1,15 +1,18 @@
 //! Joins Parquet files by copying their encoded column chunks.
 
 use super::write::properties;
+use crate::concatenate::BUFFER;
 use crate::encode::{EncodeError, EncodedFile, HashingOutput};
+use bytes::Bytes;
 use parquet::column::writer::ColumnCloseResult;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{
     PageIndexPolicy, ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader,
 };
+use parquet::file::reader::{ChunkReader, Length};
 use parquet::file::writer::SerializedFileWriter;
 use runi_io::source::OpenFile;
-use std::io;
+use std::io::{self, BufReader, Read, Take};
 use std::sync::Arc;
 
 /// Writes the row groups of `parts` with their statistics and page indexes. The key-value metadata
@@ -37,6 +40,32 @@ pub(crate) fn concatenate(
         append_row_groups(&mut writer, &part, &read_footer(&part)?)?;
     }
     Ok(writer.into_inner()?.finish()?)
+}
+
+/// Reads a column chunk of `bytes` in large blocks. The writer copies 8 KiB at a time, which would
+/// make hashing the part several times slower.
+struct BufferedChunk<'a> {
+    part: &'a OpenFile,
+    bytes: u64,
+}
+
+impl Length for BufferedChunk<'_> {
+    fn len(&self) -> u64 {
+        Length::len(self.part)
+    }
+}
+
+impl ChunkReader for BufferedChunk<'_> {
+    type T = BufReader<Take<<OpenFile as ChunkReader>::T>>;
+
+    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
+        let chunk = self.part.get_read(start)?.take(self.bytes);
+        Ok(BufReader::with_capacity(BUFFER, chunk))
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
+        self.part.get_bytes(start, length)
+    }
 }
 
 fn read_footer(part: &OpenFile) -> Result<ParquetMetaData, ParquetError> {
@@ -67,7 +96,8 @@ fn append_row_groups(
                 column_index: column_indexes.and_then(|all| all.get(column)).cloned(),
                 offset_index: offset_indexes.and_then(|all| all.get(column)).cloned(),
             };
-            copy.append_column(part, encoded)?;
+            let bytes = encoded.bytes_written;
+            copy.append_column(&BufferedChunk { part, bytes }, encoded)?;
         }
         copy.close()?;
     }
