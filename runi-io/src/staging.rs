@@ -13,9 +13,11 @@ use crate::connector::Connectors;
 use crate::error::StorageError;
 use crate::sealed::RunKey;
 use runi_model::ir::{DataLocation, StorageFormat, is_bucket, scheme};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::SystemTime;
 use uuid::Uuid;
@@ -134,5 +136,26 @@ impl SharedStaging {
         let sealed = self.store.get(&self.location, &block.name)?;
         let opened = self.key.open(sealed, block.name.as_bytes());
         opened.map_err(StorageError::io("read the staging file", &block.name))
+    }
+}
+
+/// Refers to a large value that many tasks need, so that they do not each carry a copy.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Broadcast<T>(StagedBlock, PhantomData<T>);
+
+impl<T: Serialize + DeserializeOwned> Broadcast<T> {
+    /// # Errors
+    /// As [`SharedStaging::put`].
+    pub fn new(value: &T, staging: &SharedStaging) -> Result<Self, StorageError> {
+        let encoded = serde_json::to_vec(value);
+        let encoded = encoded.map_err(StorageError::context("cannot stage a value"))?;
+        Ok(Self(staging.put(encoded)?, PhantomData))
+    }
+
+    /// # Errors
+    /// As [`SharedStaging::get`].
+    pub fn load(&self, staging: &SharedStaging) -> Result<T, StorageError> {
+        serde_json::from_slice(&staging.get(&self.0)?)
+            .map_err(StorageError::context("cannot read a staged value"))
     }
 }

@@ -18,6 +18,7 @@ use super::tasks::{FoundBlocks, Receipt, SharedLoad, Work, balance};
 use deltalake_core::table::state::DeltaTableState;
 use runi_io::dataset::LoadId;
 use runi_io::path::remote_address;
+use runi_io::staging::Broadcast;
 use runi_io::{StorageError, temp};
 use std::collections::BTreeMap;
 
@@ -86,6 +87,7 @@ impl StagedTable {
         files: Vec<Candidate>,
     ) -> Result<(ReplacedFiles, Revision), StorageError> {
         shared.export_keys(self.keys.as_mut())?;
+        let keys = Broadcast::new(&shared.keys, shared.executors.staging())?;
 
         let groups = balance(
             bundles(files),
@@ -98,7 +100,7 @@ impl StagedTable {
         let work = groups.into_iter().map(|group| Work::Search {
             plan: Box::new(plan.clone()),
             files: group.into_iter().flat_map(|bundle| bundle.files).collect(),
-            keys: shared.keys.clone(),
+            keys: keys.clone(),
             area: shared.area.location().clone(),
         });
         let results: Vec<(Receipt<ReplacedFiles>, FoundBlocks)> =
@@ -132,6 +134,7 @@ impl StagedTable {
             }
         }
 
+        let found = Broadcast::new(found, shared.executors.staging())?;
         let slots = shared.executors.slots();
         let groups = balance(self.files.clone(), |file| file.bytes, slots);
         let work = groups.into_iter().map(|files| Work::Revise {

@@ -19,7 +19,7 @@ use runi_io::path::remote_address;
 use runi_io::payload::Payload;
 use runi_io::runtime::on_own_thread;
 use runi_io::sink::{PartWriter, SinkExecutors, SinkSpec, TaskResources};
-use runi_io::staging::{SharedStaging, StagedBlock};
+use runi_io::staging::{Broadcast, SharedStaging, StagedBlock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -185,13 +185,13 @@ pub(super) enum Work {
     Search {
         plan: Box<SearchPlan>,
         files: Vec<Candidate>,
-        keys: Vec<StagedBlock>,
+        keys: Broadcast<Vec<StagedBlock>>,
         area: PartLocation,
     },
     /// [`DeltaSinkTable::revise`]. Returns a [`Receipt`].
     Revise {
         files: Vec<NewFile>,
-        found: FoundBlocks,
+        found: Broadcast<FoundBlocks>,
         area: PartLocation,
     },
     /// [`DeltaSinkTable::hash_files`].
@@ -235,7 +235,7 @@ impl Work {
                 area,
             } => {
                 if let Some(new_keys) = &mut new_keys {
-                    new_keys.set.import(staging, &keys)?;
+                    new_keys.set.import(staging, &keys.load(staging)?)?;
                 }
 
                 let mut store = PartStore::open(&table.stores, &area, directory)?;
@@ -252,6 +252,7 @@ impl Work {
             Self::Revise { files, found, area } => {
                 let no_key = || StorageError::bug(CONTEXT, "the sink has no key");
                 let new_keys = new_keys.ok_or_else(no_key)?;
+                let found = found.load(staging)?;
                 found_keys.matched.import(staging, &found.matched)?;
                 found_keys.newer.import(staging, &found.newer)?;
 
