@@ -31,6 +31,11 @@ pub trait Blob: Debug + Send + Sync {
     /// twice and fails if this returns false.
     fn is_unchanged(&self) -> bool;
 
+    /// Like [`Blob::version`], but the same on all machines that share the storage.
+    fn shared_version(&self) -> Option<String> {
+        self.version()
+    }
+
     /// An upper bound on when the file last changed. `since=last` skips files that are older than
     /// the run that read them, and compares their content if this is `None`.
     fn changed_at(&self) -> Option<SystemTime> {
@@ -240,6 +245,10 @@ impl DataFile {
 
     pub fn changed_at(&self) -> Option<SystemTime> {
         self.blob.changed_at()
+    }
+
+    pub(super) fn shared_version(&self) -> Option<String> {
+        self.blob.shared_version()
     }
 
     /// See [`Blob::version`].

@@ -112,6 +112,12 @@ impl Blob for LocalFile {
         ))
     }
 
+    fn shared_version(&self) -> Option<String> {
+        // No copy can preserve this time. Some network file systems number inodes per client.
+        let (_, changed) = self.version.last_change()?;
+        Some(changed.as_nanos().to_string())
+    }
+
     fn identity(&self) -> Option<String> {
         // An inode alone is reused after its file was deleted.
         let (inode, _) = self.version.last_change()?;

@@ -65,6 +65,8 @@ pub struct SnapshotFile {
     pub bytes: u64,
     /// In microseconds since 1970, if the storage reports it.
     pub modified_at: Option<i64>,
+    /// See [`Blob::shared_version`](super::Blob::shared_version).
+    pub version: Option<String>,
 }
 
 impl SnapshotFile {
@@ -74,13 +76,14 @@ impl SnapshotFile {
             name: file.name.to_string(),
             bytes: file.bytes,
             modified_at: file.modified_at().map(|time| time.timestamp_micros()),
+            version: file.shared_version(),
         }
     }
 
     /// Returns the file that was `found` in the place of this one, under the driver's name for it.
     ///
     /// # Errors
-    /// [`StorageError::Changed`] if there is none, or it has another size or modification time.
+    /// [`StorageError::Changed`] if there is none, or it is another version or a copy.
     pub fn verify(&self, source: &str, found: Option<DataFile>) -> Result<DataFile, StorageError> {
         let renamed = found.map(|mut file| {
             file.name = self.name.as_str().into();
