@@ -34,7 +34,7 @@ pub(crate) struct CompileArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = EmitFormat::Plan, value_name = "WHAT")]
     pub emit: EmitFormat,
-    /// Also show the stages that a distributed run leaves to the driver, and why (default: only for
+    /// Also show the stages of a distributed run that are not parallel, and why (default: only for
     /// scenarios with `@resources(executors=N)`)
     #[arg(long)]
     pub distributed: bool,
@@ -79,7 +79,10 @@ pub(super) fn exec(
         _ => DataFormat::Human,
     };
     let selectors = args.exclusions.apply(&args.scenarios);
-    let (_, pipelines) = workspace::select_pipelines(global, &selectors, error_format, shell)?;
+    let (workspace, pipelines) =
+        workspace::select_pipelines(global, &selectors, error_format, shell)?;
+    let staging = workspace.environment().staging.as_deref();
+
     let graphs = || {
         pipelines
             .iter()
@@ -88,13 +91,13 @@ pub(super) fn exec(
     };
     match args.emit {
         EmitFormat::Plan => {
-            let placed = place(&pipelines, args)?;
+            let placed = place(&pipelines, staging, args)?;
             let plans: Vec<String> = placed.iter().map(PlacedPipeline::to_text).collect();
             shell.print(&plans.join("\n"));
         }
         EmitFormat::Dot => shell.print(&dot::render(&graphs())),
         EmitFormat::Mermaid => shell.print(&mermaid::render(&graphs())),
-        EmitFormat::Json => shell.print_json(&place(&pipelines, args)?)?,
+        EmitFormat::Json => shell.print_json(&place(&pipelines, staging, args)?)?,
         EmitFormat::Sql | EmitFormat::Rust => return translate(pipelines, args, global, shell),
     }
     Ok(Exit::Ok)
@@ -121,13 +124,14 @@ impl PlacedPipeline<'_> {
 
 fn place<'a>(
     pipelines: &'a [Pipeline],
+    staging: Option<&str>,
     args: &CompileArgs,
 ) -> Result<Vec<PlacedPipeline<'a>>, CommandError> {
     let mut placed = Vec::new();
     for pipeline in pipelines {
         let resources = pipeline.resources.as_ref();
         let has_executors = resources.is_some_and(|request| request.executors.is_some());
-        let stages = (args.distributed || has_executors).then(|| serial_stages(pipeline));
+        let stages = (args.distributed || has_executors).then(|| serial_stages(pipeline, staging));
 
         placed.push(PlacedPipeline {
             pipeline,

@@ -1,6 +1,6 @@
 //! Renders a pipeline as an indented list of stages.
 
-use runi_engine::run::SerialStage;
+use runi_engine::run::{Bottleneck, SerialStage};
 use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowAction, RowRoute, SourceNode};
 use runi_model::schema::Schema;
 use std::fmt::Write;
@@ -88,16 +88,25 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
     out
 }
 
-/// Lists the stages that a distributed run leaves to the driver.
+/// Lists the stages of a distributed run that are not parallel.
 pub(crate) fn write_serial_stages(out: &mut String, stages: &[SerialStage]) {
     if stages.is_empty() {
-        out.push_str("  distributed: all stages run on executors\n");
+        out.push_str("  distributed: all stages are parallel\n");
         return;
     }
 
-    out.push_str("  distributed: these stages run on the driver\n");
-    for SerialStage { stage, reason } in stages {
-        let _ = writeln!(out, "    {stage}, because {reason}");
+    out.push_str("  distributed: these stages have serial work\n");
+    for SerialStage {
+        stage,
+        bottleneck,
+        reason,
+    } in stages
+    {
+        let place = match bottleneck {
+            Bottleneck::Driver => "on the driver",
+            Bottleneck::SingleTask => "in one task",
+        };
+        let _ = writeln!(out, "    {stage} {place}, because {reason}");
     }
 }
 

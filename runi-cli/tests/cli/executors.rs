@@ -435,14 +435,14 @@ fn compile_shows_the_stages_that_stay_on_the_driver() {
     space
         .runi(&["compile", "--distributed"])
         .exits(0)
-        .stdout_has(&["sink:rows, because a database is written in one transaction"]);
+        .stdout_has(&["sink:rows on the driver, because a database is written in one transaction"]);
 
     let json = space.runi(&["compile", "--distributed", "--emit=json"]);
     let pipelines = json.exits(0).array();
     assert_eq!(pipelines[0]["slug"], "copy-rows");
     assert_eq!(
-        pipelines[0]["serial_stages"],
-        serde_json::json!([{ "stage": "sink:rows", "reason": "a database is written in one transaction" }])
+        pipelines[0]["serial_stages"][0],
+        serde_json::json!({ "stage": "sink:rows", "bottleneck": "driver", "reason": "a database is written in one transaction" })
     );
 }
 

@@ -70,8 +70,8 @@ mod verdict;
 pub(crate) use build::written_schema;
 pub use datasets::full_refresh_warning;
 pub use distributed::{
-    DriverOptions, ExecutorInfo, ExecutorOptions, ExecutorPool, ExecutorStorage, JoinObserver,
-    JoinToken, PoolOptions, SerialStage, serial_stages, serve_executor,
+    Bottleneck, DriverOptions, ExecutorInfo, ExecutorOptions, ExecutorPool, ExecutorStorage,
+    JoinObserver, JoinToken, PoolOptions, SerialStage, serial_stages, serve_executor,
 };
 pub use identity::scenario_digest;
 pub use profile::{

@@ -46,6 +46,16 @@ Contract: Customer
   region  int64  @required
 """
 
+TOTAL = """Contract: Total
+  @version(1.0.0)
+  @owner(tests)
+  @key(id)
+
+  id      int64  @required
+  region  int64
+  total   int64
+"""
+
 FEATURE = """Feature: Orders
 
 Scenario: Load
@@ -65,6 +75,7 @@ TOTALS = (
 
 CANARY = "canary-51f7c0de"
 CUSTOMERS = 500
+MODES = ["append", "merge"]
 TOKEN = {"RUNI_EXECUTOR_TOKEN": "9f86d081884c7d659a2feaa0c55ad015" * 2}
 OPTIONS = ["--split-size=256kB", "--heartbeat-timeout=5s"]
 
@@ -109,6 +120,7 @@ class Job(Workspace):
         self.directory, self.query, self.bucket = directory, query, bucket
         self.base = "s3://bucket/" if bucket else ""
         self.executors = []
+        self.earlier_files = set()
         self.is_quarantine_local = True
         files = {
             "Runi.toml": '[workspace]\nname = "tests"\n',
@@ -162,6 +174,19 @@ class Job(Workspace):
         self.replace("features/load.dsl", '"out/invalid', f'"{self.base}out/invalid')
         self.is_quarantine_local = False
 
+    def prepare_merge(self):
+        """Makes the sink a merge into a table that has outdated rows for half of the keys."""
+        self.write("contracts/total.contract", TOTAL)
+        self.replace("features/load.dsl", "mode=append", "contract=Total, mode=merge")
+
+        outdated = (
+            f"select id, region, -total as total from ({self.query}) where id % 2 = 0"
+        )
+        self.replace("features/load.dsl", self.query, outdated)
+        self.run("run")
+        self.replace("features/load.dsl", outdated, self.query)
+        self.earlier_files = {it.name for it in self.root.glob("out/totals/*.parquet")}
+
     def start_local(self, executors=2):
         return self.start("run", f"--executors={executors}", *OPTIONS)
 
@@ -196,6 +221,12 @@ class Job(Workspace):
         for executor in range(len(self.executors)):
             assert not files_below(self.work_directory(executor))
         return output
+
+    def distribution(self):
+        """What the record of the last run says about its executors."""
+        command = [self.runi, "runs", "--format=json"]
+        log = subprocess.check_output(command, cwd=self.root, env=os.environ | self.env)
+        return json.loads(log)[0]["distribution"]
 
     def assert_complete(self):
         if self.bucket:
@@ -234,7 +265,8 @@ class Job(Workspace):
             stored = map(str, files_below(self.root / "out/totals"))
 
         data = {Path(path).name for path in stored if "/_delta_log/" not in path}
-        assert data == {Path(uri).name for uri in table.file_uris()}
+        current = {Path(uri).name for uri in table.file_uris()}
+        assert data == current | self.earlier_files
         self.assert_no_temporary_files()
 
     def assert_no_temporary_files(self):
@@ -279,6 +311,21 @@ def test_executors_share_only_an_object_store(remote_job, network):
     assert "warning" not in output, output
     remote_job.finish_executors()
     remote_job.assert_complete()
+
+
+def test_the_driver_reads_a_local_source_beside_an_object_store(remote_job, network):
+    job = remote_job
+    job.oracle.sql(f"copy customers to '{job.root}/customers.parquet'")
+    job.replace(
+        "features/load.dsl",
+        f'type=csv, path="{job.base}in/customers.csv"',
+        'type=parquet, path="customers.parquet"',
+    )
+
+    job.finish(start_on_machines(job, network))
+
+    job.assert_complete()
+    assert "customers" in job.distribution()["driver_stages"]
 
 
 def test_a_partitioned_executor_is_given_up(remote_job, network):
@@ -388,6 +435,20 @@ def fail_without(job, hidden, *options):
 
 def test_a_source_that_only_the_driver_sees(job):
     assert "cannot open source" in fail_without(job, job.root / "in")
+
+
+def test_an_executor_rejects_its_own_copy_of_a_source(job, tmp_path):
+    require_root()
+    original, copy = job.root / "in/customers.csv", tmp_path / "customers.csv"
+    copy.write_text(original.read_text().replace(",1\n", ",2\n"))
+    shutil.copystat(original, copy)
+
+    driver = job.listen(executors=1)
+    mount = f'mount --bind {copy} {original} && exec "$@"'
+    job.join(prefix=["unshare", "--mount", "sh", "-c", mount, "sh"])
+
+    assert "E0882" in job.finish(driver, exit=4)
+    job.assert_nothing_published()
 
 
 def test_a_staging_area_that_only_the_driver_sees(job, tmp_path):
@@ -566,6 +627,8 @@ def test_no_intermediate_file_has_a_plain_value(runi, tmp_path):
     job.assert_complete()
     assert any(staging in path.parents for path in sizes), "no staging file was seen"
     assert any(path.suffix == ".arrow" for path in sizes), "no shuffle file was seen"
+    spills = [it for it in sizes if work in it.parents and ".arrow" not in it.name]
+    assert spills, "no spill file was seen"
 
 
 def test_no_error_has_a_plain_value(runi, tmp_path):
@@ -608,14 +671,19 @@ class Progress:
 
 @pytest.fixture(scope="module")
 def total_progress(runi, tmp_path_factory):
-    """The progress at the end of a run without faults."""
-    job = Job(runi, tmp_path_factory.mktemp("undisturbed"))
-    progress = Progress(job, job.start_local())
-    progress.wait_for(float("inf"))
+    """The progress at the end of a run without faults, for each write mode."""
+    totals = {}
+    for mode in MODES:
+        job = Job(runi, tmp_path_factory.mktemp(mode))
+        if mode == "merge":
+            job.prepare_merge()
+        progress = Progress(job, job.start_local())
+        progress.wait_for(float("inf"))
 
-    job.finish(progress.driver)
-    job.assert_complete()
-    return len(progress.seen)
+        job.finish(progress.driver)
+        job.assert_complete()
+        totals[mode] = len(progress.seen)
+    return totals
 
 
 @pytest.mark.parametrize("share", [0.1, 0.6, 0.95, 1])
@@ -623,7 +691,7 @@ def test_a_rerun_after_a_killed_driver_appends_each_row_once(
     job, total_progress, share
 ):
     driver = job.start_local()
-    Progress(job, driver).wait_for(share * total_progress)
+    Progress(job, driver).wait_for(share * total_progress["append"])
     executors = children(driver)
 
     driver.kill()
@@ -649,11 +717,14 @@ def test_random_kills_lose_and_duplicate_nothing(job, total_progress, seed, run)
     generator = random.Random(f"{seed} {run}")
     first = (run % PARTS + generator.random()) / PARTS
     later = [generator.uniform(first, 1.2) for _ in range(generator.randint(0, 2))]
+    mode = MODES[run % len(MODES)]
+    if mode == "merge":
+        job.prepare_merge()
     driver = job.start_local()
     progress = Progress(job, driver)
 
     for share in [first, *sorted(later)]:
-        progress.wait_for(max(1, share * total_progress))
+        progress.wait_for(max(1, share * total_progress[mode]))
         executors = children(driver)
         count = min(len(executors), generator.choice([1, 1, 2]))
         for executor in generator.sample(executors, count):
@@ -662,3 +733,5 @@ def test_random_kills_lose_and_duplicate_nothing(job, total_progress, seed, run)
 
     job.finish(driver)
     job.assert_complete()
+    # In the last part, the run can end before the kill.
+    assert job.distribution()["lost_executors"] or run % PARTS == PARTS - 1

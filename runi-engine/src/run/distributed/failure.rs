@@ -47,6 +47,14 @@ impl FailureReport {
         }
     }
 
+    /// Whether another attempt may succeed. An outage looks like storage that is not shared, and an
+    /// interrupted task belongs to an executor that is shutting down.
+    pub(super) fn is_transient(&self) -> bool {
+        self.code == IO_FAILED.id
+            || self.code == STORAGE_NOT_SHARED.id
+            || self.category == ErrorCategory::Interrupted
+    }
+
     /// The report that has caused `error`, if any.
     pub(super) fn find(error: &DataFusionError) -> Option<&Self> {
         match error.find_root() {
@@ -71,11 +79,7 @@ impl From<FailureReport> for DataFusionError {
 impl From<FailureReport> for TaskFailure {
     fn from(report: FailureReport) -> Self {
         Self {
-            // An outage looks like storage that is not shared, and an interrupted task belongs to an
-            // executor that is shutting down.
-            is_transient: report.code == IO_FAILED.id
-                || report.code == STORAGE_NOT_SHARED.id
-                || report.category == ErrorCategory::Interrupted,
+            is_transient: report.is_transient(),
             details: serde_json::to_vec(&report).unwrap_or_default(),
         }
     }

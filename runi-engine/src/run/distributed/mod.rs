@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! placement   which trees must stay on the driver
+//! serial      which stages cannot be parallel, for `runi compile`
 //! recipe      what an executor needs to compile the same pipeline
 //! access      which store settings and secrets it gets
 //! replica     the pipeline on an executor
@@ -34,6 +35,7 @@ mod placement;
 mod recipe;
 mod replica;
 mod segments;
+mod serial;
 mod summary;
 mod task;
 
@@ -41,11 +43,11 @@ pub(super) use driver::{DistributedRun, TreeJobs};
 pub(super) use failure::{FailureReport, query_failure};
 pub(super) use outputs::{Channel, PartMeasure, SinkSlot, TaskState};
 pub(super) use placement::Placement;
-pub use placement::{SerialStage, serial_stages};
 pub(super) use recipe::SourceRecipe;
 pub use replica::{ExecutorStorage, serve_executor};
 pub use runi_ballista::{DriverOptions, ExecutorInfo, ExecutorOptions, JoinObserver, JoinToken};
 pub(super) use segments::{Segment, SegmentWriter, StagedFeed, read as read_segments};
+pub use serial::{Bottleneck, SerialStage, serial_stages};
 
 use crate::error::EngineError;
 use runi_ballista::Driver;

@@ -5,12 +5,12 @@ use crate::error::EngineError;
 use crate::run::context::RunContext;
 use crate::run::layout::{PipelineLayout, TreeLayout, source_with_contract};
 use crate::status::{contract_sql, row_sql};
-use runi_io::source::{OpenSource, ReadOptions};
+use runi_io::source::{OpenSource, ReadOptions, SnapshotFile};
 use runi_io::staging::SharedStaging;
 use runi_model::contract::Contract;
 use runi_model::ir::{
     ContractBinding, DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
-    SourceNode, StorageFormat, WriteMode, plugins_in,
+    SourceNode, StorageFormat, is_bucket, plugins_in, scheme,
 };
 use runi_sql::{DataFusionEngine, QuerySession, SessionOptions};
 use serde::{Deserialize, Serialize};
@@ -30,54 +30,18 @@ const TASKS_PER_SLOT: u64 = 4;
 
 const TASK_BYTES: RangeInclusive<u64> = 8 << 20..=128 << 20;
 
-/// A part of a scenario that runs on the driver even in a distributed run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct SerialStage {
-    /// The name of a source or a step, or `sink:` and that of a sink.
-    pub stage: String,
-    /// A clause that continues "because …".
-    pub reason: &'static str,
-}
-
-/// The stages of `pipeline` that executors cannot share, in the order of the scenario.
-///
-/// # Errors
-/// If a step comes before its input, which is a bug.
-pub fn serial_stages(pipeline: &Pipeline) -> Result<Vec<SerialStage>, EngineError> {
-    let layout = PipelineLayout::new(pipeline)?;
-    let tree_reason = |node: NodeId| {
-        let tree = layout.trees.get(layout.tree(node).ok()?)?;
-        driver_reason(pipeline, tree)
-    };
-
-    let nodes = pipeline.nodes.iter().filter_map(|node| {
-        Some(SerialStage {
-            stage: node.name.clone(),
-            reason: tree_reason(node.id)?,
-        })
-    });
-    let sinks = pipeline.sinks.iter().filter_map(|sink| {
-        let is_data = sink.route != RowRoute::Invalid;
-        Some(SerialStage {
-            stage: format!("sink:{}", sink.name),
-            reason: (is_data.then(|| tree_reason(sink.input)).flatten()).or(sink_reason(sink))?,
-        })
-    });
-    Ok(nodes.chain(sinks).collect())
-}
-
-/// The roots of the trees that run on executors. Unlike [`serial_stages`], this also considers the
-/// open sources and the slices of the run.
+/// The roots of the trees that run on executors.
 pub(super) fn executor_roots(
     pipeline: &Pipeline,
     context: &RunContext,
     sources: &BTreeMap<NodeId, OpenSource>,
+    staging: Option<&str>,
 ) -> Result<BTreeSet<NodeId>, EngineError> {
     let is_distributed = |tree: &&TreeLayout| {
         let source = sources.get(&tree.root);
         let has_slice = |node: &NodeId| context.slices.contains_key(pipeline.node_name(*node));
 
-        source.is_none_or(|source| source.reader.as_splits().is_some())
+        source.is_none_or(|source| is_shared(source, staging))
             && !tree.nodes.iter().any(has_slice)
             && driver_reason(pipeline, tree).is_none()
     };
@@ -87,8 +51,20 @@ pub(super) fn executor_roots(
     Ok(roots.collect())
 }
 
+/// Whether executors can read a source. If they stage in an object store, they share no disk with the
+/// driver.
+fn is_shared(source: &OpenSource, staging: Option<&str>) -> bool {
+    let Some(splits) = source.reader.as_splits() else {
+        return false;
+    };
+
+    // The environment can redirect a source, so only its files tell where it is.
+    let is_remote = |file: &SnapshotFile| scheme(&file.name).is_some();
+    !staging.is_some_and(is_bucket) || splits.snapshot().files.first().is_some_and(is_remote)
+}
+
 /// Why a tree must run on the driver.
-fn driver_reason(pipeline: &Pipeline, tree: &TreeLayout) -> Option<&'static str> {
+pub(super) fn driver_reason(pipeline: &Pipeline, tree: &TreeLayout) -> Option<&'static str> {
     if pipeline.stream.is_some() {
         return Some("a stream runs on one machine");
     }
@@ -158,19 +134,6 @@ fn source_reason(source: &SourceNode) -> Option<&'static str> {
         | StorageFormat::Kafka(_)
         | StorageFormat::Plugin(_) => Some("its source cannot be split"),
     }
-}
-
-/// Why the driver writes all rows of a sink, although executors have validated and masked them.
-fn sink_reason(sink: &SinkNode) -> Option<&'static str> {
-    if matches!(sink.mode, WriteMode::History { .. }) {
-        return Some("one query computes the versions of all keys");
-    }
-    // The table of one interval has no tombstones.
-    if sink.mode.order().is_some() && sink.path_template.is_none() {
-        return Some("its changes are compared with the tombstones of the table in order");
-    }
-
-    single_writer_reason(&sink.location)
 }
 
 /// Why executors cannot write parts of an output at `location`.

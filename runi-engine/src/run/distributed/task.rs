@@ -358,9 +358,11 @@ pub(super) fn collect_quarantine(task: &mut Task<'_>) -> Result<(), EngineError>
     let pass = Pass::new(task, *tree, Purpose::CollectQuarantine, known)?;
     let input = task.own_input(tasks)?;
 
-    // The rows before the error count. The driver already has the error itself.
-    let _ = task.push_input(&pass, input);
-    task.send_receipt()
+    match task.push_input(&pass, input) {
+        Err(error) if FailureReport::of_redacted(&error).is_transient() => Err(error),
+        // The rows before the error count. The driver already has the error itself.
+        Ok(()) | Err(_) => task.send_receipt(),
+    }
 }
 
 /// Sends the entries of the first keys of the tree whose duplicates are not known yet.

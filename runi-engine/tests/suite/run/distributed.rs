@@ -5,7 +5,7 @@ mod alternating;
 mod twins;
 
 use super::support::{counts, stage};
-use runi_engine::run::{InputProgress, serial_stages};
+use runi_engine::run::{Bottleneck, InputProgress, serial_stages};
 use runi_model::record::{RunRecord, RunStatus};
 use std::sync::Arc;
 use std::time::Duration;
@@ -567,7 +567,8 @@ fn serial_stages_are_those_of_the_driver() {
         let fixture = workspace(rules, scenario);
         fixture.write("orders.db", "");
 
-        let stages = serial_stages(&fixture.pipelines()[0]).unwrap();
+        let mut stages = serial_stages(&fixture.pipelines()[0], None).unwrap();
+        stages.retain(|it| it.bottleneck == Bottleneck::Driver);
         stages.into_iter().map(|serial| serial.stage).collect()
     };
 
@@ -592,4 +593,50 @@ fn serial_stages_are_those_of_the_driver() {
     assert_eq!(serial("", &JOIN.replace(CSV_FILES, database)), ["orders"]);
     let sink = r#"type=csv, path="out/orders.csv""#;
     assert_eq!(serial("", &COPY.replace(sink, database)), ["sink:orders"]);
+}
+
+#[test]
+fn serial_stages_include_the_work_of_single_tasks() {
+    let reason = |scenario: &str, staging: Option<&str>, name: &str| {
+        let fixture = workspace("", scenario);
+        fixture.write("orders/0.csv.gz", "");
+
+        let stages = serial_stages(&fixture.pipelines()[0], staging).unwrap();
+        let found = stages.iter().find(|it| it.stage == name);
+        found.map_or("parallel", |it| it.reason)
+    };
+
+    for (expected, sql) in [
+        ("order by", "select id from orders order by id"),
+        ("parallel", "select id from orders order by id limit 3"),
+        ("parallel", "select max(id) as id from orders"),
+        (
+            "window",
+            "select rank() over (order by id) as n from orders",
+        ),
+        (
+            "parallel",
+            "select rank() over (partition by state order by id) as n from orders",
+        ),
+        (
+            "not in",
+            "select id from customers where id not in (select customer from orders)",
+        ),
+        (
+            "equality",
+            "select o.id from orders o full join customers c on o.id < c.id",
+        ),
+        (
+            "parallel",
+            "select o.id from orders o full join customers c on o.id = c.id",
+        ),
+    ] {
+        let found = reason(&query(sql), None, "Result");
+        assert!(found.contains(expected), "{sql}: {found}");
+    }
+
+    assert_eq!(reason(COPY, Some("/mnt/staging"), "orders"), "parallel");
+    assert!(reason(COPY, Some("s3://lake/staging"), "orders").contains("local"));
+    assert!(reason(&COPY.replace("*.csv", "*.csv.gz"), None, "orders").contains("compressed"));
+    assert!(reason(COPY, None, "sink:orders").contains("one file"));
 }

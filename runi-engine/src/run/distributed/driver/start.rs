@@ -36,12 +36,12 @@ impl DistributedRun {
         context: &RunContext,
         sources: &BTreeMap<NodeId, OpenSource>,
     ) -> Result<Option<PlacedRun>, EngineError> {
-        let roots = executor_roots(pipeline, context, sources)?;
+        let parent = pool.options.staging.as_deref();
+        let roots = executor_roots(pipeline, context, sources, parent)?;
         if roots.is_empty() {
             return Ok(None);
         }
 
-        let parent = pool.options.staging.as_deref();
         let lease = StagingLease::create(&context.connectors, &context.root, parent)?;
         let key = pool.driver.key().clone();
         let staging = SharedStaging::open(&context.connectors, &lease.location(), key)?;

@@ -161,6 +161,10 @@ impl<'a> TreeJobs<'a> {
             let keys = contracts.iter().flat_map(|contract| contract.key_ids());
             let mut counts: BTreeMap<KeyId, DuplicateCounts> =
                 keys.map(|key| (key, DuplicateCounts::default())).collect();
+            if counts.is_empty() {
+                return Err(missing("a key"));
+            }
+
             let known_before = known.clone();
             if !tasks.is_empty() {
                 self.search_keys(tasks, &mut known, &mut counts).await?;
@@ -174,7 +178,7 @@ impl<'a> TreeJobs<'a> {
                     && known_before.is_empty()
                     && root.is_some_and(ContractStage::has_keys);
                 if !is_source_key {
-                    let _ = self.collect_quarantine(tasks, &known_before).await;
+                    warn_if_incomplete(self.collect_quarantine(tasks, &known_before).await);
                 }
                 return Err(error);
             }
@@ -277,9 +281,8 @@ impl<'a> TreeJobs<'a> {
             Err(failure) => failure,
         };
 
-        // A second error must not hide the cause.
         if let Some(partial) = failure.partial_work {
-            let _ = self.recover_quarantine(&job.work, partial).await;
+            warn_if_incomplete(self.recover_quarantine(&job.work, partial).await);
         }
         Err(failure.error)
     }
@@ -330,5 +333,16 @@ impl<'a> TreeJobs<'a> {
             self.accept(receipt).await?;
         }
         Ok(())
+    }
+}
+
+/// Reports an error while collecting the quarantine of a failed run, without hiding the first one.
+fn warn_if_incomplete(collected: Result<(), EngineError>) {
+    match collected {
+        Ok(()) | Err(EngineError::Interrupted) => {}
+        Err(error) => {
+            let code = error.code();
+            tracing::warn!("the quarantine of the failed run is incomplete ({code})");
+        }
     }
 }
