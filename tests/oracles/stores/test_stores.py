@@ -477,13 +477,13 @@ def test_concurrent_writers(runi, bucket, tmp_path):
             bucket,
             f"{tmp_path}/{n}",
             APPEND.replace("TABLE", "shared")
+            .replace("mode=append", "mode=append, allow_new_writer=true")
             .replace("Load", f"Load {n}")
             .replace("in/rows.csv", f"in/rows-{n}.csv"),
         )
         for n in range(4)
     ]
 
-    # With the same code or workspace, a writer would look like another one that was renamed.
     for n, workspace in enumerate(workspaces):
         workspace.write("Runi.toml", f'[workspace]\nname = "machine-{n}"\n')
 
