@@ -159,6 +159,7 @@ fn environment_changes(old: &Environment, new: &Environment) -> Vec<String> {
         .into_iter()
         .chain(connections)
         .chain(secrets)
+        .chain(changed_keys([("staging", old.staging != new.staging)]))
         .collect()
 }
 

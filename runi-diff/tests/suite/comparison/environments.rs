@@ -110,6 +110,11 @@ fn settings_outside_of_plans_are_compared() {
             "P004 the settings of the environment `prod` changed: `stores.AWS_REGION`",
         ),
         (
+            "[env.al]",
+            "[env.al]\nstaging = \"s3://lake/staging\"",
+            "P004 the settings of the environment `al` changed: `staging`",
+        ),
+        (
             "u@db",
             "admin@db",
             "P004 the settings of the environment `prod` changed: `connections.db`",
