@@ -21,6 +21,7 @@ use ballista_core::serde::protobuf::{self, job_status::Status};
 use ballista_core::serde::scheduler::PartitionLocation;
 use datafusion::prelude::SessionContext;
 use futures::TryStreamExt;
+use futures::future::Either;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,6 +60,8 @@ pub(super) struct Job {
 enum Failure {
     /// Another submission may succeed. The reason continues the sentence "… because".
     Retryable(String),
+    /// A task keeps losing its executor, but a task of another job may be the cause.
+    NeedsIsolation,
     Final(DistributedError),
 }
 
@@ -106,12 +109,24 @@ impl Job {
 
         let roster = &self.state.roster;
         let (mut failures, mut unexplained) = (0, 0);
+        let mut is_isolated = false;
         loop {
+            let _guard = if is_isolated {
+                Either::Left(self.state.isolation.write().await)
+            } else {
+                Either::Right(self.state.isolation.read().await)
+            };
+
+            roster.open_job(self.document.id);
             let lost_before = roster.health(self.document.id).lost;
             let reason = match self.submit(Arc::clone(&plan), fragments.len() - 1).await {
                 Ok(rows) => return Ok(rows),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Retryable(reason)) => reason,
+                Err(Failure::NeedsIsolation) => {
+                    is_isolated = true;
+                    "its executors keep being lost while they also run other jobs".to_owned()
+                }
             };
 
             failures += 1;
@@ -152,6 +167,7 @@ impl Job {
         let mut submitted = Submitted {
             state: Arc::clone(&self.state),
             id: id.map_err(Failure::Final)?,
+            name: self.name.clone(),
             document: self.document.id,
             has_ended: false,
         };
@@ -178,6 +194,7 @@ impl Job {
 struct Submitted {
     state: Arc<DriverState>,
     id: JobId,
+    name: String,
     document: u64,
     has_ended: bool,
 }
@@ -233,10 +250,15 @@ impl Submitted {
         let lost = health.lost - before.lost;
         let last_loss = health.last_loss.unwrap_or(Loss::Closed);
         if health.task_losses >= MAX_LOSSES_PER_TASK {
+            if health.has_shared_losses {
+                return Err(Failure::NeedsIsolation);
+            }
             return Err(Failure::Final(DistributedError::JobFailed {
                 attempts: health.task_losses,
                 reason: format!(
-                    "the same task keeps losing its executor, the last one because {last_loss}"
+                    "the same task of `{}` keeps losing its executor, the last one because \
+                     {last_loss}",
+                    self.name
                 ),
             }));
         }

@@ -94,6 +94,8 @@ struct DriverState {
     no_replacement: OnceLock<String>,
     documents: Mutex<HashMap<u64, Arc<Zeroizing<Vec<u8>>>>>,
     next_document: AtomicU64,
+    /// Jobs share this lock. One that is suspected of crashing executors holds it exclusively.
+    isolation: tokio::sync::RwLock<()>,
     runtime: Handle,
 }
 
@@ -228,6 +230,7 @@ async fn start(options: DriverOptions) -> Result<Arc<DriverState>, DistributedEr
         no_replacement: OnceLock::new(),
         documents: Mutex::default(),
         next_document: AtomicU64::new(0),
+        isolation: Default::default(),
         runtime: Handle::current(),
     });
 
@@ -330,7 +333,6 @@ impl DriverRun {
             run: self.document.id,
             document: state.publish(document),
         };
-        state.roster.open_job(job.document.id);
 
         let mut running = JoinSet::new();
         running.spawn_on(job.execute(plan), &state.runtime);

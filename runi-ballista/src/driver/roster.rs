@@ -90,6 +90,8 @@ struct JobState {
     last_running: Option<Instant>,
     /// The number of executors that were lost while they ran each task.
     losses: HashMap<control::TaskId, usize>,
+    /// See [`Health::has_shared_losses`].
+    has_shared_losses: bool,
 }
 
 struct Member {
@@ -164,6 +166,8 @@ pub(super) struct Health {
     pub(super) last_loss: Option<Loss>,
     /// The most executors that any one task of the job has lost.
     pub(super) task_losses: usize,
+    /// Whether a task of another job may have caused some of these losses.
+    pub(super) has_shared_losses: bool,
     /// Since when the job has had no running task although a slot was free, or no executor at all.
     pub(super) idle_since: Option<Instant>,
 }
@@ -235,9 +239,11 @@ impl Roster {
         let _ = member.messages.send(Err(Status::aborted(message)));
 
         if reason.counts_against_tasks() {
-            for task in member.running_tasks {
+            for task in &member.running_tasks {
                 if let Some(job) = state.jobs.get_mut(&task.job) {
-                    *job.losses.entry(task).or_default() += 1;
+                    *job.losses.entry(*task).or_default() += 1;
+                    job.has_shared_losses |=
+                        member.running_tasks.iter().any(|it| it.job != task.job);
                 }
             }
         }
@@ -272,6 +278,7 @@ impl Roster {
             lost: state.lost,
             last_loss: state.last_loss.clone(),
             task_losses: task_losses.unwrap_or(0),
+            has_shared_losses: job.is_some_and(|job| job.has_shared_losses),
             idle_since: last_running.max(slot_free_since).max(state.last_change),
         }
     }
@@ -411,6 +418,7 @@ impl Roster {
         state.runs.insert(run, activity);
     }
 
+    /// Starts to count the losses of a job from zero.
     pub(super) fn open_job(&self, job: u64) {
         lock(&self.0).jobs.insert(job, JobState::default());
     }

@@ -1,8 +1,9 @@
 //! A job has the same rows whenever its executors are lost.
 
-use crate::relay::{Relay, STAGES, TASKS, assert_each_row_arrived_once};
-use crate::support::{Cluster, Site};
-use runi_ballista::DistributedError;
+use crate::relay::{Relay, STAGES, TASKS, assert_each_row_arrived_once, batch};
+use crate::support::{Cluster, Site, wait_until};
+use runi_ballista::{DistributedError, TaskExec};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
@@ -138,4 +139,43 @@ fn a_task_that_kills_each_executor_fails_its_job() {
         .result
         .unwrap_err();
     assert!(error.to_string().contains("the same task"), "{error}");
+}
+
+#[test]
+fn a_job_is_not_blamed_for_the_executors_that_its_neighbor_kills() {
+    const SHARED_LOSSES: usize = 5;
+
+    // On each of the first executors, the only tasks of both jobs run at the same time.
+    let starts = Arc::new([0, 0].map(AtomicUsize::new));
+    let cluster = Cluster::start(0, move |site: &Site, job: &str| {
+        let (site, starts, is_healthy) = (site.clone(), Arc::clone(&starts), job == "healthy");
+        TaskExec::leaf("Work", 1, batch(&[], 0).schema(), move |_, _| {
+            let [healthy, killer] = &*starts;
+            if !is_healthy {
+                let attempts = killer.fetch_add(1, SeqCst) + 1;
+                wait_until(|| healthy.load(SeqCst) >= attempts.min(SHARED_LOSSES));
+                site.kill_executor();
+            } else if healthy.fetch_add(1, SeqCst) < SHARED_LOSSES {
+                site.wait_for_cancellation();
+            }
+            Ok(())
+        })
+    });
+
+    let [healthy, killer] = thread::scope(|scope| {
+        let cluster = &cluster;
+        let jobs = ["healthy", "killer"].map(|job| scope.spawn(move || cluster.run(job)));
+        let have_ended = || jobs.iter().all(|job| job.is_finished());
+        while !have_ended() {
+            let executor = cluster.add_executor(|options| options.slots = 2);
+            wait_until(|| executor.has_exited() || have_ended());
+        }
+        jobs.map(|job| job.join().unwrap().result)
+    });
+
+    assert!(healthy.is_ok(), "{healthy:?}");
+    assert!(
+        matches!(killer, Err(DistributedError::JobFailed { .. })),
+        "{killer:?}"
+    );
 }

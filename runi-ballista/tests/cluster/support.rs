@@ -143,8 +143,12 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
+    pub(crate) fn has_exited(&self) -> bool {
+        self.thread.is_finished()
+    }
+
     pub(crate) fn wait(self) -> Result<(), DistributedError> {
-        wait_until(|| self.thread.is_finished());
+        wait_until(|| self.has_exited());
         self.thread.join().unwrap()
     }
 }
