@@ -175,7 +175,12 @@ impl Host {
 
 /// The error for something that the driver could open.
 fn not_shared(what: String, error: StorageError, privacy: &SourcePrivacy) -> EngineError {
-    let reason = FailureReport::new(error.into(), privacy).to_string();
+    let reason = match error {
+        StorageError::Changed { .. } => {
+            "one of its files is missing, has changed, or is only a copy of the driver's".to_owned()
+        }
+        error => FailureReport::new(error.into(), privacy).to_string(),
+    };
     EngineError::NotShared { what, reason }
 }
 

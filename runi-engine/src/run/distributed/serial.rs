@@ -8,7 +8,7 @@ use crate::run::feed::FeedExec;
 use crate::run::feed_writer::FeedWriter;
 use crate::run::layout::PipelineLayout;
 use crate::run::query::{LogicalQuery, QueryPlan};
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::common::Statistics;
 use datafusion::physical_plan::ExecutionPlanProperties;
@@ -24,6 +24,9 @@ use runi_model::ir::{
 use runi_sql::{QuerySession, RunClock, SessionOptions};
 use serde::Serialize;
 use std::sync::Arc;
+
+/// One task handles the rows of a `limit` up to this size in no noticeable time.
+const SMALL_LIMIT: usize = 10_000;
 
 const LOCAL_PATH: &str = "its path is local, but executors only share an object store";
 
@@ -188,10 +191,21 @@ fn find_single_task(
 
 fn grows_with_input(plan: &Plan) -> bool {
     let aggregate = plan.downcast_ref::<AggregateExec>();
-    if plan.fetch().is_some() || aggregate.is_some_and(|it| it.group_expr().is_empty()) {
+    let is_summary = aggregate.is_some_and(|it| it.group_expr().is_empty() && !keeps_values(it));
+    if is_summary || plan.fetch().is_some_and(|rows| rows <= SMALL_LIMIT) {
         return false;
     }
     plan.is::<FeedExec>() || plan.children().into_iter().any(grows_with_input)
+}
+
+/// Whether the state of an aggregate is a list of all its values, as for `median`.
+fn keeps_values(aggregate: &AggregateExec) -> bool {
+    // A run turns distinct values into groups, and the lists of sketches have a fixed size.
+    let functions = aggregate.aggr_expr().iter();
+    functions
+        .filter(|it| !it.is_distinct() && !it.fun().name().starts_with("approx_"))
+        .flat_map(|it| it.state_fields().unwrap_or_default())
+        .any(|state| matches!(state.data_type(), DataType::List(_)))
 }
 
 fn operator_reason(plan: &Plan) -> Option<&'static str> {
@@ -202,6 +216,10 @@ fn operator_reason(plan: &Plan) -> Option<&'static str> {
         Some("any null changes the result of `not in`, unlike that of `not exists`")
     } else if plan.is::<NestedLoopJoinExec>() {
         Some("a join has no equality condition")
+    } else if plan.downcast_ref().is_some_and(keeps_values) {
+        Some("an aggregate without `group by` collects all values")
+    } else if plan.fetch().is_some() {
+        Some("a large `limit` or `offset` counts all rows in one place")
     } else {
         None
     }

@@ -609,6 +609,16 @@ fn serial_stages_include_the_work_of_single_tasks() {
     for (expected, sql) in [
         ("order by", "select id from orders order by id"),
         ("parallel", "select id from orders order by id limit 3"),
+        ("limit", "select id from orders limit 50000"),
+        (
+            "offset",
+            "select id from orders order by id limit 3 offset 50000",
+        ),
+        ("aggregate", "select median(amount) as amount from orders"),
+        (
+            "parallel",
+            "select median(amount) as amount from orders group by state",
+        ),
         ("parallel", "select max(id) as id from orders"),
         (
             "window",
