@@ -177,6 +177,7 @@ impl DeltaSinkTable {
     ) -> Result<u64, StorageError> {
         let hasher = FileHasher::new(&self.sink, &hashed.columns, &hashed.omitted)?;
         let hash = |file: HashedFile| -> Result<u64, StorageError> {
+            self.check_interrupt()?;
             let opened = match file {
                 HashedFile::Stored(file) => self.old_files(vec![file])?,
                 HashedFile::Staged(file) => vec![OldFile::staged(self, &file)?],

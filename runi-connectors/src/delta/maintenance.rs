@@ -158,6 +158,7 @@ impl ExistingTable {
             time_travel: None,
             query_engine: None,
             executors: None,
+            interrupt: Arc::clone(&interrupt),
             schema: state.schema().as_ref().clone(),
             notes: Default::default(),
         };

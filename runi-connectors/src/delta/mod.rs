@@ -62,6 +62,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use widen::check_types;
 
 /// The context of errors that are unrelated to the rows.
@@ -97,12 +98,22 @@ pub struct DeltaSinkTable {
     /// They read and write the data files. Only set on the driver of a distributed run.
     #[serde(skip)]
     executors: Option<Arc<dyn SinkExecutors>>,
+    /// Stops phase one between two data files. Phase two cannot be interrupted.
+    #[serde(skip)]
+    interrupt: Arc<AtomicBool>,
     schema: StructType,
     /// Custom metadata for the `commitInfo` action.
     notes: HashMap<String, serde_json::Value>,
 }
 
 impl DeltaSinkTable {
+    fn check_interrupt(&self) -> Result<(), StorageError> {
+        if self.interrupt.load(Relaxed) {
+            return Err(StorageError::Interrupted);
+        }
+        Ok(())
+    }
+
     /// Compares the columns with an existing table.
     fn open(
         stores: &ObjectStores,
@@ -153,6 +164,7 @@ impl DeltaSinkTable {
             time_travel: spec.time_travel,
             query_engine: spec.query_engine.clone(),
             executors: None,
+            interrupt: Arc::clone(&spec.interrupt),
             schema,
             notes,
         };

@@ -178,9 +178,9 @@ impl DeltaSinkTable {
         files
             .par_iter_mut()
             .zip(intervals)
-            .try_for_each(|(file, interval)| match interval {
-                Some(load) => file.search_load(&self.sink, load),
-                None => Ok(()),
+            .try_for_each(|(file, interval)| {
+                self.check_interrupt()?;
+                interval.map_or(Ok(()), |load| file.search_load(&self.sink, load))
             })?;
 
         let mut replaced = ReplacedFiles::default();
@@ -230,6 +230,7 @@ impl DeltaSinkTable {
         while let Some(wanted) = keys.set.next_keys()? {
             let keys = &*keys;
             let search = |file: &mut OldFile| -> Result<Vec<u128>, StorageError> {
+                self.check_interrupt()?;
                 let mut matched = Vec::new();
                 let collected = updates.is_some().then_some(&mut matched);
                 file.search(&self.sink, keys, &wanted, collected)?;
@@ -274,9 +275,10 @@ impl DeltaSinkTable {
 
         let mark = |files: &mut [OldFile], set: &mut KeySet| -> Result<(), StorageError> {
             while let Some(wanted) = set.next_keys()? {
-                files
-                    .par_iter_mut()
-                    .try_for_each(|file| file.search(&self.sink, keys, &wanted, None))?;
+                files.par_iter_mut().try_for_each(|file| {
+                    self.check_interrupt()?;
+                    file.search(&self.sink, keys, &wanted, None)
+                })?;
             }
             Ok(())
         };
@@ -318,6 +320,7 @@ impl DeltaSinkTable {
             .collect::<Result<Vec<_>, _>>()?;
 
         let write = |(group, staged): (&Vec<&OldFile>, PathBuf)| {
+            self.check_interrupt()?;
             let rows = group
                 .iter()
                 .map(|file| file.count(RowSubset::Remaining) as u64)

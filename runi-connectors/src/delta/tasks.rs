@@ -210,6 +210,7 @@ pub(super) fn run_task(
 ) -> Result<Payload, StorageError> {
     let (mut table, work): (DeltaSinkTable, Work) = task.decode()?;
     table.stores = stores.clone();
+    table.interrupt = Arc::clone(&spec.interrupt);
     let keys = NewKeys::new(spec, &table_fields(spec, false)?, resources.work_directory)?;
 
     // The Parquet reader can panic on a damaged file.

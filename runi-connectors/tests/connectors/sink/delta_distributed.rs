@@ -23,8 +23,8 @@ use serde_json::Value;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use tempfile::{TempDir, tempdir};
 use uuid::Uuid;
 
@@ -95,6 +95,7 @@ struct Executors {
     sink: Sink,
     staging: SharedStaging,
     tasks: AtomicUsize,
+    is_canceled: Arc<AtomicBool>,
     _lease: StagingLease,
     directory: TempDir,
 }
@@ -109,6 +110,7 @@ impl Executors {
             sink: sink.clone(),
             staging: SharedStaging::open(&connectors, &lease.location(), key).unwrap(),
             tasks: AtomicUsize::new(0),
+            is_canceled: Arc::default(),
             _lease: lease,
             directory,
         })
@@ -149,7 +151,10 @@ impl Executors {
 impl SinkExecutors for Executors {
     fn run(&self, tasks: Vec<Payload>) -> Result<Vec<Payload>, StorageError> {
         self.tasks.fetch_add(tasks.len(), Relaxed);
-        let spec = self.sink.spec(Path::new("/no/workspace"));
+        let spec = SinkSpec {
+            interrupt: Arc::clone(&self.is_canceled),
+            ..self.sink.spec(Path::new("/no/workspace"))
+        };
 
         let run_twice = |task: &Payload| {
             file_connectors().with_sink(&spec, |sink, spec| {
@@ -453,6 +458,22 @@ fn a_failed_run_removes_its_parts_and_stops_late_attempts() {
     drop(writer);
 
     assert!(late.write(&rows).is_err());
+    table.assert_no_leftovers();
+}
+
+#[test]
+fn a_canceled_task_stops_searching_the_table() {
+    let table = Table::new(&Sink::new(replace_by("id", None, None)));
+    table.load(&load(0..60, 0), Run::Local);
+    table.executors.is_canceled.store(true, Relaxed);
+
+    let mut writer = table.begin(&load(0..20, 1), Run::DriverRows);
+    writer.write(&rows(0..20, 1, false)).unwrap();
+    let prepared = writer
+        .finish()
+        .and_then(|mut staged| staged.prepare(&BatchIdentity::default()));
+
+    assert!(matches!(prepared, Err(StorageError::Interrupted)));
     table.assert_no_leftovers();
 }
 
