@@ -34,7 +34,7 @@ const MAX_UNEXPLAINED_FAILURES: usize = 3;
 const MAX_FAILURES: usize = 10;
 
 /// The maximum number of executors that may be lost during a job, for each one that it had.
-const MAX_LOSSES_PER_EXECUTOR: usize = 10;
+const MAX_LOSSES_PER_EXECUTOR: usize = 3 * MAX_LOSSES_PER_TASK;
 
 /// A task that has lost this many executors is assumed to crash or block any other, too. Ballista
 /// would retry it forever.

@@ -26,8 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A machine may start this many executors, or one per core if that is more.
 const MIN_COUNT_LIMIT: usize = 16;
 
-/// How often an executor is replaced in a row.
-const MAX_RESTARTS: usize = 5;
+/// How often an executor is replaced in a row. A faulty task can crash ten processes before the driver
+/// blames it, five beside other jobs and five alone, and the other jobs still need one afterwards.
+const MAX_RESTARTS: usize = 10;
 
 /// The exit of an executor that has lived this long does not count as one in a row.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -134,6 +135,23 @@ struct SupervisedExecutor {
     process: Option<ExecutorProcess>,
     /// The number of its processes that have ended in a row.
     failures: usize,
+    /// Why it is no longer replaced.
+    final_failure: Option<String>,
+}
+
+impl SupervisedExecutor {
+    fn record_failure(&mut self, cause: &str) {
+        self.failures += 1;
+        if self.failures <= MAX_RESTARTS {
+            tracing::warn!("replacing a local executor ({cause})");
+            return;
+        }
+
+        let failures = self.failures;
+        let reason = format!("a local executor has failed {failures} times in a row ({cause})");
+        tracing::warn!("{reason}, and is not replaced again");
+        self.final_failure = Some(reason);
+    }
 }
 
 impl Supervisor {
@@ -148,12 +166,26 @@ impl Supervisor {
 
             let members = self.pool.executors();
             for executor in &mut executors {
-                if executor.failures <= MAX_RESTARTS {
+                if executor.final_failure.is_none() {
                     self.keep_running(executor, &members);
                 }
             }
+
+            if let Some(reason) = self.reason_to_stop_waiting(&executors) {
+                self.pool.stop_waiting(reason.to_owned());
+            }
         }
         executors
+    }
+
+    /// The first run needs all executors, but afterwards any one of them is enough.
+    fn reason_to_stop_waiting<'a>(&self, executors: &'a [SupervisedExecutor]) -> Option<&'a str> {
+        let mut failures = executors.iter().map(|it| it.final_failure.as_deref());
+        let has_survivor = failures.clone().any(|failure| failure.is_none());
+        if has_survivor && self.pool.was_complete() {
+            return None;
+        }
+        failures.find_map(|failure| failure)
     }
 
     fn keep_running(&self, executor: &mut SupervisedExecutor, members: &[ExecutorInfo]) {
@@ -166,27 +198,14 @@ impl Supervisor {
             if process.started.elapsed() >= STABLE_AFTER {
                 executor.failures = 0;
             }
-            self.record_failure(executor, &process.end());
+            executor.record_failure(&process.end());
             return;
         }
 
         match ExecutorProcess::start(self.command(), &self.token) {
             Ok(process) => executor.process = Some(process),
-            Err(error) => self.record_failure(executor, &format!("it could not start: {error}")),
+            Err(error) => executor.record_failure(&format!("it could not start: {error}")),
         }
-    }
-
-    fn record_failure(&self, executor: &mut SupervisedExecutor, cause: &str) {
-        executor.failures += 1;
-        if executor.failures <= MAX_RESTARTS {
-            tracing::warn!("replacing a local executor ({cause})");
-            return;
-        }
-
-        let failures = executor.failures;
-        let reason = format!("a local executor has failed {failures} times in a row ({cause})");
-        tracing::warn!("{reason}, and is not replaced again");
-        self.pool.stop_waiting(reason);
     }
 
     fn command(&self) -> Command {

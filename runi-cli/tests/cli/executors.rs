@@ -216,10 +216,40 @@ fn executors_that_keep_exiting_fail_the_run_without_a_wait() {
     driver
         .finish()
         .exits(4)
-        .stderr_has(&["E0880", "has failed 6 times in a row"]);
-    assert_eq!(killed.len(), 6);
+        .stderr_has(&["E0880", "has failed 11 times in a row"]);
+    assert_eq!(killed.len(), 11);
     assert!(!space.exists("out/rows.csv"));
     assert_eq!(space.leftovers(), Vec::<String>::new());
+}
+
+#[test]
+fn a_run_waits_for_a_replacement_although_another_executor_was_given_up() {
+    let space = workspace(MANY);
+    let mut driver = Job::start(space.command(&[
+        "run",
+        "--executors=2",
+        "--split-size=64kB",
+        "--heartbeat-timeout=10m",
+    ]));
+
+    // The frozen executor keeps the run from ending while the other one uses up its restarts.
+    let frozen = driver.busy_executors(&space).remove(0);
+    signal("STOP", &frozen);
+    let mut killed = BTreeSet::new();
+    wait_until("the other executor is given up", || {
+        for id in driver.children().into_iter().filter(|id| *id != frozen) {
+            signal("KILL", &id);
+            killed.insert(id);
+        }
+        killed.len() == 11 && driver.children().len() == 1
+    });
+    signal("KILL", &frozen);
+
+    driver
+        .finish()
+        .exits(0)
+        .stderr_has(&["is not replaced again"]);
+    assert_complete(&space, MANY);
 }
 
 #[test]

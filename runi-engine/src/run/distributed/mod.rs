@@ -108,6 +108,12 @@ impl ExecutorPool {
         self.was_needed.load(Relaxed)
     }
 
+    /// Whether all expected executors have joined at some time. From then on, a run only needs one.
+    #[must_use]
+    pub fn was_complete(&self) -> bool {
+        self.was_complete.load(Relaxed)
+    }
+
     /// Declares that missing executors will not join. A run that would wait for them fails at once,
     /// with this `reason`.
     pub fn stop_waiting(&self, reason: String) {
@@ -128,7 +134,7 @@ impl ExecutorPool {
         interrupt: &AtomicBool,
     ) -> Result<Vec<ExecutorInfo>, EngineError> {
         self.was_needed.store(true, Relaxed);
-        let expected = if self.was_complete.load(Relaxed) {
+        let expected = if self.was_complete() {
             1
         } else {
             self.options.executors.max(1)
