@@ -70,7 +70,7 @@ fn a_transient_failure_that_persists_fails_the_job() {
     let (finished, attempts) = run_with_failures(1, usize::MAX, true);
 
     assert_task_failed(finished);
-    assert!(attempts.len() > 1);
+    assert_eq!(attempts.len(), 4);
 }
 
 #[test]

@@ -218,7 +218,8 @@ impl KnownDuplicates {
                 let found = found.get_mut(&row.key).ok_or_else(|| missing("a key"))?;
                 match row.kind {
                     REJECTED => found.rejected.extend(row.words),
-                    _ => found.superseded.extend(row.words),
+                    SUPERSEDED => found.superseded.extend(row.words),
+                    _ => return Err(missing("the kind of a duplicate")),
                 }
             }
         }

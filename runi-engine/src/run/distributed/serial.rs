@@ -133,7 +133,7 @@ fn unsplittable_reason(location: &DataLocation) -> Option<&'static str> {
     let compression = match &location.format {
         StorageFormat::Csv(dialect) => dialect.compression,
         StorageFormat::Json { compression } => *compression,
-        StorageFormat::FixedWidth(_) => return Some("a fixed-width file cannot be split"),
+        StorageFormat::FixedWidth(format) => format.compression,
         _ => return None,
     };
     if compression.resolve(&location.path) != Compression::None {

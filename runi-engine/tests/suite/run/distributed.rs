@@ -544,6 +544,8 @@ fn empty_inputs() {
 
 #[test]
 fn an_executor_is_replaced_during_the_run() {
+    let mut lost_executors = 0;
+
     // The early jobs search keys, and the last ones join.
     for completed in [1, 15, 30] {
         let twins = Twins::new("  @key(id, duplicates=keep_first)", JOIN);
@@ -558,7 +560,26 @@ fn an_executor_is_replaced_during_the_run() {
             run.join().unwrap()
         });
         twins.assert_same_outcome(&twins.run_locally(), &outcome);
+        lost_executors += outcome.record.distribution.unwrap().lost_executors;
     }
+
+    assert!(lost_executors > 0, "each run ended before its loss");
+}
+
+#[test]
+fn a_fixed_width_file_is_split() {
+    let source = r#"type=fixed_width, path="orders.txt", widths="4, 3, 3, 5, 4, 4""#;
+    let twins = Twins::new("", &COPY.replace(CSV_FILES, source));
+    let line = |id: i64| format!("{id:4}{:3}{:3} open{id:4}note\n", id % 7, id % 50 - 1);
+    twins.write("orders.txt", (0..300).map(line).collect::<String>());
+
+    let record = twins.assert_same();
+    assert_eq!(counts(&record, "orders"), [300, 294, 6, 0]);
+    twins.assert_same_text("out/orders.csv");
+
+    assert!(record.distribution.unwrap().total.tasks > 5);
+    let serial = serial_stages(&twins.local.pipelines()[0], None).unwrap();
+    assert!(serial.iter().all(|it| it.stage != "orders"), "{serial:?}");
 }
 
 #[test]
