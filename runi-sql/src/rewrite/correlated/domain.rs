@@ -1,7 +1,8 @@
 //! The domain of a subquery: the distinct values of the outer columns that it reads.
 //!
 //! The domain is computed from a copy of the outer plan, so it must contain every value that another
-//! evaluation of this plan can return. Additional values are harmless, because no row joins them.
+//! evaluation of this plan can return. Additional values do not change the result, because no row
+//! joins them. But an expression of the subquery can fail for them.
 
 use super::scopes::{defines, outer_columns, subquery_of, subquery_outer_columns};
 use super::{aggregate, columns, filtered, project, rejoin};

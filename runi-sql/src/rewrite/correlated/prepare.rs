@@ -77,8 +77,7 @@ fn filter_right_side(mut join: Join) -> Result<Transformed<LogicalPlan>> {
     }
     // Without the other conditions, each value of the domain would meet each row of the right side.
     if read.iter().any(|column| defines(&left, column)) {
-        kept.append(&mut moved);
-        moved = std::mem::take(&mut kept);
+        moved.splice(0..0, kept.drain(..));
     }
 
     let conditions = moved
