@@ -212,6 +212,16 @@ fn min_group_needs_groups_and_a_member_column() {
     for (sql, of, why) in [
         (grouped, "person", "no column `person`"),
         ("select id from people", "id", "no `group by`"),
+        (
+            "select country, (select max(id) from people q where q.country = p.country) as n from people p group by country",
+            "id",
+            "subquery",
+        ),
+        (
+            "select count(*) + (select max(id) from people) as n from people",
+            "id",
+            "subquery",
+        ),
         ("select distinct country from people", "id", "no `group by`"),
         (
             "select a.country, count(*) as n from people a join people b on a.id = b.id group by a.country",

@@ -7,7 +7,7 @@ use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
 use arrow::array::{ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType as ArrowType, Int64Type};
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DataFusionError, Result, plan_err};
 use datafusion::logical_expr::expr::{AggregateFunction, ScalarFunction};
 use datafusion::logical_expr::{
@@ -28,7 +28,7 @@ const SIZE: &str = "runi_group_size";
 ///
 /// # Errors
 ///
-/// If the outermost `select` has no groups, or no such column. The message continues the sentence
+/// If the outermost `select` has no groups or no such column, or returns values of other rows. The message continues the sentence
 /// "the groups cannot be counted: …".
 pub fn suppress_small_groups(
     plan: LogicalPlan,
@@ -37,6 +37,10 @@ pub fn suppress_small_groups(
 ) -> Result<LogicalPlan> {
     match plan {
         LogicalPlan::Aggregate(aggregate) => filter(aggregate, floor, suppressed_groups),
+        LogicalPlan::Projection(_) | LogicalPlan::Window(_) if has_subquery(&plan)? => plan_err!(
+            "a subquery in the `select` list has other members than the group; compute it in a \
+             step with its own `@min_group`, or use a window function for a total"
+        ),
         LogicalPlan::Projection(_)
         | LogicalPlan::Filter(_)
         | LogicalPlan::Sort(_)
@@ -56,6 +60,15 @@ pub fn suppress_small_groups(
         }
         _ => plan_err!("the outermost `select` has no `group by` and no aggregate"),
     }
+}
+
+fn has_subquery(plan: &LogicalPlan) -> Result<bool> {
+    let mut found = false;
+    plan.apply_subqueries(|_| {
+        found = true;
+        Ok(TreeNodeRecursion::Stop)
+    })?;
+    Ok(found)
 }
 
 /// The source columns that identify the members of a group. [`suppress_small_groups`] must accept
