@@ -397,7 +397,9 @@ impl LoadComparison<'_> {
             }
             // An upsert may also undo the changes of another writer.
             LoadAction::Write(ReplacedRows::None) => {
+                let is_separated = |previous: &LoadRecord| previous.is_separated_by(self.record);
                 state.is_some_and(|state| state.writers.len() == 1)
+                    && !self.previous.is_some_and(is_separated)
             }
         };
         let has_same_inputs = self.is_same_batch() && !self.is_volatile();

@@ -333,16 +333,26 @@ fn load_record(
         output,
         unordered_rows,
         origin: inputs.filter(|_| is_deterministic).unwrap_or(output),
+        is_coalesced: false,
         rows: summary.rows,
     };
 
-    let same_batch = previous.filter(|previous| {
-        // Two increments can have the same rows, and still both count.
-        let is_same_snapshot = previous.has_same_rows(&record) && batch.checkpoint.is_none();
+    let is_redo = previous.is_some_and(|previous| {
         let has_same_inputs = previous.inputs == inputs
             || previous.matches_unhashed(&record)
             || previous.has_same_input_origins(&record);
-        is_same_snapshot || is_deterministic && has_same_inputs
+        is_deterministic && has_same_inputs && !previous.is_separated_by(&record)
+    });
+    let same_batch = previous.filter(|previous| {
+        // Two increments can have the same rows, and still both count.
+        is_redo || previous.has_same_rows(&record) && batch.checkpoint.is_none()
+    });
+    let is_coalesced = previous.is_some_and(|previous| {
+        if is_redo {
+            previous.is_coalesced
+        } else {
+            spec.interval.is_none() && previous.has_same_rows(&record)
+        }
     });
 
     // A running total also depends on its earlier batches, unless a full refresh discards them.
@@ -371,6 +381,7 @@ fn load_record(
     LoadRecord {
         evidence,
         origin,
+        is_coalesced,
         ..record
     }
 }

@@ -159,6 +159,10 @@ pub struct LoadRecord {
     /// Identifies the batch for its readers. It survives a retry or an edit that writes other bytes
     /// for the same inputs, and new inputs that result in the same snapshot.
     pub origin: Fingerprint,
+    /// Whether the inputs only count as the batch before them because they resulted in the same rows.
+    /// Never set for an interval.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_coalesced: bool,
     /// The number of rows written.
     pub rows: u64,
 }
@@ -187,6 +191,13 @@ impl LoadRecord {
     pub(super) fn has_same_row_hash(&self, other: &Self) -> bool {
         let hashes = self.unordered_rows.zip(other.unordered_rows);
         hashes.is_some_and(|(own, other)| own.matches(other))
+    }
+
+    /// Whether an edit has given a [coalesced](Self::is_coalesced) batch other rows in a `later` load.
+    /// It is then a batch of its own, or its readers would replace the earlier one with it.
+    pub(super) fn is_separated_by(&self, later: &Self) -> bool {
+        let is_edited = self.scenario != later.scenario || self.contents != later.contents;
+        self.is_coalesced && is_edited && !self.has_same_rows(later)
     }
 
     /// Changes whenever the readers of a snapshot must run again.
@@ -530,6 +541,7 @@ impl PackedValue for LoadRecord {
             input_versions,
             output: Fingerprint(output),
             unordered_rows: None,
+            is_coalesced: false,
             origin: Fingerprint(origin ^ inputs),
             rows,
         }

@@ -427,6 +427,7 @@ mod encoding {
             }),
             output: Fingerprint::of(["output"]),
             unordered_rows: None,
+            is_coalesced: false,
             origin: Fingerprint::of([rows.min(1).to_string()]),
             rows,
         };

@@ -188,6 +188,7 @@ impl StateUpdate {
                     output: previous.output,
                     unordered_rows: previous.unordered_rows,
                     origin: previous.origin,
+                    is_coalesced: previous.is_coalesced,
                     rows: previous.rows,
                     ..*record
                 };

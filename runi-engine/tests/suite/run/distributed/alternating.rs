@@ -86,6 +86,29 @@ fn the_same_rows_in_a_merged_table_are_appended_once() {
 }
 
 #[test]
+fn an_edit_that_tells_two_inputs_apart_keeps_the_batch_of_the_first() {
+    for (location, layout) in [
+        (r#"type=csv, path="out/items.csv""#, ""),
+        (r#"type=delta, path="out/items""#, ""),
+        (r#"type=delta, path="out/items""#, ", key=id, mode=merge"),
+    ] {
+        let fixture = chain("shelf = least(shelf, 10)", location, layout, APPEND);
+        for shelf in [10, 20] {
+            fixture.write(INPUT, format!("id,shelf,note\n1,{shelf},a\n"));
+            fixture.run_all().succeeds();
+        }
+        assert_eq!(fixture.table("out/log").len(), 1, "{location}{layout}");
+
+        // The second edit only corrects the batch that the first one has added.
+        for (before, after) in [("10)", "15)"), ("15)", "99)")] {
+            fixture.replace("features/items.dsl", before, after);
+            fixture.run_all().succeeds();
+            assert_eq!(fixture.table("out/log").len(), 2, "{location}{layout}");
+        }
+    }
+}
+
+#[test]
 fn a_table_with_other_partition_values_is_a_new_batch() {
     let location = r#"type=delta, path="out/items""#;
     let fixture = chain("note = 'same'", location, ", partition=shelf", APPEND);
