@@ -197,7 +197,13 @@ impl LoadRecord {
     /// It is then a batch of its own, or its readers would replace the earlier one with it.
     pub(super) fn is_separated_by(&self, later: &Self) -> bool {
         let is_edited = self.scenario != later.scenario || self.contents != later.contents;
-        self.is_coalesced && is_edited && !self.has_same_rows(later)
+        // Another order or encoding loses nothing of the earlier batch.
+        let has_other_rows = match self.unordered_rows.zip(later.unordered_rows) {
+            Some((own, later)) => own.hash != later.hash,
+            None => self.output != later.output,
+        };
+
+        self.is_coalesced && is_edited && has_other_rows
     }
 
     /// Changes whenever the readers of a snapshot must run again.
