@@ -21,7 +21,8 @@ shares      The driver and each executor, which has one slot, are separate proce
 scaling     W1 with one and with two executors, each pinned to its own core. The driver is not pinned.
 spark       PySpark in local mode on all cores, without the startup of its session, which Runi's times include. It masks with a salted SHA-256
             instead of an HMAC, and writes directories instead of single files.
-projection  Extrapolates W1 to a cluster. The cost of a task is the difference between runs with large and with small splits.
+projection  Extrapolates `w1_delta` to a cluster. The costs of a task and of a shuffle block come from a small aggregate, which is divided
+            into thousands of splits, and then into hundreds of partitions.
 
 Contenders take turns within a round, and the script reports medians.
 """
@@ -54,12 +55,12 @@ ENVIRONMENT = {**os.environ, "RUNI_BENCH_MASK_KEY": "0123456789abcdef0123456789a
 TRACE_SOCKETS = ["strace", "--follow-forks", "--seccomp-bpf", "-qq", "--signal=none", "--trace=recvfrom,recvmsg,sendto,sendmsg", "-s0"]
 
 MIB = 2**20
-# The split sizes whose runs are compared.
-LARGE_SPLIT, SMALL_SPLIT = 32 * MIB, 4 * MIB
+# The partitions of the runs that measure the cost of a shuffle block. A shuffle has one block for each pair of tasks.
+FEW_PARTITIONS, MANY_PARTITIONS = 4, 256
 # The projected cluster and its input.
 NODES, CORES_PER_NODE, INPUT_BYTES = 100, 16, 10**13
 # What Runi would choose for them.
-SPLIT_BYTES, PARTITIONS = 128 * MIB, 2048
+SPLIT_BYTES, PARTITIONS, KEY_PARTITIONS = 128 * MIB, 2048, 256
 
 
 class W1:
@@ -118,6 +119,35 @@ class TpchQuery:
         return tpc_answers.difference(self.connection, self.sql, single if single.exists() else single.parent / "answer" / "*.parquet")
 
 
+class SmallAggregate:
+    """So little work that its costs are those of scheduling."""
+
+    name, scenario, rows, groups = "aggregate", "count", 1_000_000, 1000
+
+    def __init__(self, args):
+        self.directory = args.work / "distributed" / self.name
+        files = {
+            "Runi.toml": '[workspace]\nname = "bench-tasks"\n',
+            "contracts/row.contract": "Contract: Row\n  @version(1.0.0)\n  @owner(bench)\n\n  id  int64\n",
+            "features/count.dsl": f"""Feature: Count
+
+Scenario: Count
+  @source(type=csv, path="rows.csv", contract=Row) as numbers
+  @step(name=Counts)
+    @do select count(*) as n from numbers group by id % {self.groups}
+  @sink(type=csv, path="out/counts.csv")
+""",
+            "rows.csv": "id\n" + "".join(f"{row}\n" for row in range(self.rows)),
+        }
+        for name, text in files.items():
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).write_text(text)
+
+    def difference(self):
+        counts = (self.directory / "out" / "counts.csv").read_text().split()[1:]
+        return None if counts == [str(self.rows // self.groups)] * self.groups else "the counts are wrong"
+
+
 def execute(args, workload, scratch, commands):
     """Runs commands at the same time in a workspace without outputs, checks the result, and returns the stdout of the first."""
     for name in ("out", ".runi"):
@@ -155,17 +185,16 @@ def socket_bytes(trace):
         return sum(int(result[1]) for line in lines if (result := re.search(r"\)\s+= (\d+)$", line)))
 
 
-def run_runi(args, workload, executors=0, pinned=False, split=None, counts_bytes=False):
-    """Returns the wall time, the CPU time of each process, beginning with the driver, and if asked for, their bytes."""
+def run_runi(args, workload, executors=0, pinned=False, options=(), counts_bytes=False):
+    """Returns the wall time, the peak memory of the driver, the CPU time of each process, beginning with the driver, and if asked for, their bytes."""
     with tempfile.TemporaryDirectory(dir=args.work) as scratch:
         scratch = Path(scratch)
-        commands = [[args.runi, "run", workload.scenario, "--force"]]
+        commands = [[args.runi, "run", workload.scenario, "--force", *options]]
         if executors:
             address, token = free_address(), scratch / "token"
             token.touch(0o600)
             token.write_text(secrets.token_hex(32))
             commands[0] += ["--executors", str(executors), "--listen", address, "--token-file", token]
-            commands[0] += ["--split-size", f"{split // MIB}MiB"] if split else []
 
         for core in range(executors):
             pin = ["taskset", "--cpu-list", str(args.cores[core])] if pinned else []
@@ -180,7 +209,7 @@ def run_runi(args, workload, executors=0, pinned=False, split=None, counts_bytes
         execute(args, workload, scratch, launchers)
 
         costs = [json.loads((scratch / f"{index}.json").read_text()) for index in range(len(commands))]
-        result = {"wall": costs[0]["wall"], "cpu": [cost["cpu"] for cost in costs]}
+        result = {"wall": costs[0]["wall"], "cpu": [cost["cpu"] for cost in costs], "memory": costs[0]["rss"] * MIB}
         if counts_bytes:
             result["bytes"] = [cost["read"] + cost["written"] + socket_bytes(scratch / f"{index}.trace") for index, cost in enumerate(costs)]
 
@@ -223,8 +252,6 @@ def measure(args, workload):
         contenders["distributed"] = {"executors": args.executors}
     if "scaling" in args.parts and isinstance(workload, W1):
         contenders |= {"one": {"executors": 1, "pinned": True}, "two": {"executors": 2, "pinned": True}}
-    if "projection" in args.parts and isinstance(workload, W1):
-        contenders |= {name: {"executors": args.executors, "split": split} for name, split in [("large", LARGE_SPLIT), ("small", SMALL_SPLIT)]}
 
     rounds = []
     for _ in range(args.rounds):
@@ -233,8 +260,8 @@ def measure(args, workload):
             rounds[-1]["spark"] = run_spark(args, workload)
 
     results = median(rounds)
-    for name in results.keys() & {"distributed", "large", "small"}:
-        results[name]["bytes"] = median([run_runi(args, workload, counts_bytes=True, **contenders[name])["bytes"]])
+    if "distributed" in results:
+        results["distributed"]["bytes"] = median([run_runi(args, workload, args.executors, counts_bytes=True)["bytes"]])
     return results
 
 
@@ -265,38 +292,48 @@ def report(name, results):
         line(f"spark, {kind}", cost["wall"], cost["cpu"], "  ".join(ratios))
 
 
-def project(workload, large, small):
+def scheduling_costs(args):
+    """Returns what one task and one shuffle block cost: CPU seconds of the driver and of executors, and bytes of the driver's memory."""
+    workload = SmallAggregate(args)
+
+    def costs(split, partitions):
+        options = [f"--split-size={split}", f"--workers={partitions}"]
+        run = median([run_runi(args, workload, args.executors, options=options) for _ in range(args.rounds)])
+        return run["tasks"], {"driver": run["cpu"][0], "executors": sum(run["cpu"][1:]), "memory": run["memory"]}
+
+    base_tasks, base = costs("1MiB", FEW_PARTITIONS)
+    tasks, found = costs("2KiB", FEW_PARTITIONS)
+    task = {name: (found[name] - base[name]) / (tasks - base_tasks) for name in base}
+
+    tasks, found = costs("1MiB", MANY_PARTITIONS)
+    blocks = MANY_PARTITIONS**2 - FEW_PARTITIONS**2
+    block = {name: (found[name] - base[name] - task[name] * (tasks - base_tasks)) / blocks for name in base}
+    return task, block
+
+
+def project(args, workload):
     """Prints what the measured costs would amount to on a cluster."""
-    more_tasks = small["tasks"] - large["tasks"]
-    if more_tasks <= 0:
-        print(f"{workload.name}: no projection, because the input is too small to be split")
-        return
+    task, block = scheduling_costs(args)
+    # With this many partitions, the join shuffles both sides, as it would at the projected size.
+    run = median([run_runi(args, workload, args.executors, options=["--workers=32"]) for _ in range(args.rounds)])
+    throughput = workload.input_bytes / sum(run["cpu"][1:])
 
-    cpu_per_task = max(small["cpu"][0] - large["cpu"][0], 0) / more_tasks
-    bytes_per_task = max(small["bytes"][0] - large["bytes"][0], 0) / more_tasks
-    throughput = workload.input_bytes / sum(large["cpu"][1:])
-    # The rest of the driver's time is either fixed or grows with the rows. The projection assumes the worse.
-    other_cpu = max(large["cpu"][0] - cpu_per_task * large["tasks"], 0)
+    print(f"\nmeasured:\n  an executor processes {throughput / 1e6:.1f} MB of {workload.name} per CPU second")
+    for name, cost in [("task", task), ("shuffle block", block)]:
+        print(f"  a {name} costs the driver {cost['driver'] * 1e6:,.0f} us and {cost['memory']:,.0f} bytes, and executors {cost['executors'] * 1e6:,.0f} us")
 
-    growth = INPUT_BYTES / workload.input_bytes
-    splits = math.ceil(INPUT_BYTES / SPLIT_BYTES)
-    tasks = math.ceil(large["tasks"] * growth * LARGE_SPLIT / SPLIT_BYTES)
-    print(
-        f"""
-{workload.name}, measured:
-  an executor processes {throughput / 1e6:.1f} MB of input per CPU second
-  a task costs the driver {cpu_per_task * 1e3:.2f} ms and {bytes_per_task / 1e3:.1f} kB ({more_tasks:.0f} more tasks with small splits)
-  the driver needs another {other_cpu:.3f} CPU seconds, for its startup and for the rows that it handles itself
-{workload.name}, PROJECTION for {NODES} nodes with {CORES_PER_NODE} cores each and {INPUT_BYTES / 1e12:g} TB. This was not measured:
-  {splits:,} splits and {tasks:,} tasks, each with one shuffle file and at most one receipt
-  up to {splits * PARTITIONS:,} shuffle blocks for a shuffle of the whole input into {PARTITIONS:,} partitions
-  executors: {INPUT_BYTES / throughput / (NODES * CORES_PER_NODE):,.0f} s if all cores are busy
-  driver: {tasks * cpu_per_task:,.0f} CPU seconds and {tasks * bytes_per_task / 1e9:,.1f} GB for tasks, and at most {other_cpu * growth:,.0f} CPU seconds for the rest
-  It assumes no skew, no spills, and no limit of the network or the storage. It also assumes that a task costs the driver the same at any scale,
-  although the scheduler tracks each shuffle block. So the cost of tasks is a lower bound.
-""",
-        flush=True,
-    )
+    print(f"PROJECTION, not measured, for {NODES} nodes with {CORES_PER_NODE} cores each and {INPUT_BYTES / 1e12:g} TB:")
+    for split_bytes, partitions in [(SPLIT_BYTES, PARTITIONS), (8 * SPLIT_BYTES, NODES * CORES_PER_NODE)]:
+        # The key check and the validation each read all splits. The join has three stages and two shuffles, the aggregate two and one.
+        splits = math.ceil(INPUT_BYTES / split_bytes)
+        tasks = 2 * splits + 2 * KEY_PARTITIONS + 5 * partitions
+        blocks = (splits + KEY_PARTITIONS) * KEY_PARTITIONS + 3 * partitions**2
+
+        cost = {name: tasks * task[name] + blocks * block[name] for name in task}
+        busy = (INPUT_BYTES / throughput + cost["executors"]) / (NODES * CORES_PER_NODE)
+        print(f"  --split-size {split_bytes // MIB}MiB --workers {partitions}: {tasks:,} tasks, {blocks:,} shuffle blocks")
+        print(f"    each core is busy for {busy:,.0f} s; the driver needs {cost['driver']:,.0f} CPU seconds and up to {cost['memory'] / 1e9:,.0f} GB")
+    print("  It assumes no skew, no spills, no limit of the network or the storage, and the same cost per task and block at any scale.", flush=True)
 
 
 def run_tpch(args):
@@ -361,8 +398,8 @@ def main():
         workload = W1(args, name)
         results[name] = measure(args, workload)
         report(name, results[name])
-        if "projection" in args.parts:
-            project(workload, results[name]["large"], results[name]["small"])
+        if "projection" in args.parts and name == "w1_delta":
+            project(args, workload)
 
     print("\nAll runs have written the right rows.")
     if args.json:
