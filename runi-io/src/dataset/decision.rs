@@ -397,9 +397,13 @@ impl LoadComparison<'_> {
             }
             // An upsert may also undo the changes of another writer.
             LoadAction::Write(ReplacedRows::None) => {
-                let is_separated = |previous: &LoadRecord| previous.is_separated_by(self.record);
+                // As with an append, a batch only counts for its readers once it has rows.
+                let becomes_batch = |previous: &LoadRecord| {
+                    previous.rows == 0 && self.record.rows > 0
+                        || previous.is_separated_by(self.record)
+                };
                 state.is_some_and(|state| state.writers.len() == 1)
-                    && !self.previous.is_some_and(is_separated)
+                    && !self.previous.is_some_and(becomes_batch)
             }
         };
         let has_same_inputs = self.is_same_batch() && !self.is_volatile();

@@ -109,6 +109,26 @@ fn an_edit_that_tells_two_inputs_apart_keeps_the_batch_of_the_first() {
 }
 
 #[test]
+fn an_edit_that_lets_a_filtered_input_through_adds_a_batch() {
+    for layout in [", mode=append", ", key=id, mode=merge"] {
+        let location = r#"type=delta, path="out/items""#;
+        let fixture = chain("keep where shelf < 15", location, layout, APPEND);
+        for row in ["1,10,a", "2,20,a"] {
+            fixture.write(INPUT, format!("id,shelf,note\n{row}\n"));
+            fixture.run_all().succeeds();
+        }
+        assert_eq!(fixture.table("out/log").len(), 1, "{layout}");
+
+        // The first snapshot has one row, and the second has both.
+        for (before, after) in [("< 15", "< 25"), ("< 25", "< 99")] {
+            fixture.replace("features/items.dsl", before, after);
+            fixture.run_all().succeeds();
+            assert_eq!(fixture.table("out/log").len(), 3, "{layout}");
+        }
+    }
+}
+
+#[test]
 fn a_table_with_other_partition_values_is_a_new_batch() {
     let location = r#"type=delta, path="out/items""#;
     let fixture = chain("note = 'same'", location, ", partition=shelf", APPEND);
