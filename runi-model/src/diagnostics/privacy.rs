@@ -350,10 +350,10 @@ pub fn bad_min_group(span: DiagnosticSpan, why: &str) -> Diagnostic {
         span,
         format!("the members of the groups cannot be counted: {why}"),
     )
-    .with_label("needs a `select` with groups")
+    .with_label("cannot check this step")
     .with_help(
-        "put it below the step with the `group by`, and name a column that this \
-             `select` reads, such as `of=id`",
+        "`@min_group` needs a step whose outermost `select` aggregates whole groups, and a \
+         column that this `select` reads, such as `of=id`",
     )
 }
 
