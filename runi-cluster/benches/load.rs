@@ -97,7 +97,7 @@ impl Client {
                     herd,
                     name,
                     value: VALUE.to_vec().into(),
-                    force: false,
+                    ..SetSecretRequest::default()
                 })
                 .await
                 .map(drop),
@@ -105,6 +105,7 @@ impl Client {
                 .check_access(CheckAccessRequest {
                     action: "read".to_owned(),
                     herd,
+                    ..CheckAccessRequest::default()
                 })
                 .await
                 .map(drop),

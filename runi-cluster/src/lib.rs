@@ -49,12 +49,13 @@ mod server;
 mod store;
 mod util;
 
+pub use deploy::sandbox::SliceLauncher;
 pub use membership::backup::restore;
 pub use membership::error::NodeError;
 pub use membership::leave::{has_left, is_leaving, leave, lock_state_directory};
 pub use membership::local_node::{join, join_as_agent, store_certificate, store_server_addresses};
 pub use scheduling::autoscaler::AutoscalerConfig;
-pub use server::{ClusterServer, CommitBuilder, ServerOptions};
+pub use server::{ClusterServer, ServerOptions};
 pub use store::BarnError;
 pub use store::format::NewerFormat;
 pub use store::tls::NodeIdentity;

@@ -181,6 +181,7 @@ fn herd_changes(old: &Herd, new: &Herd) -> Vec<String> {
         ("isolation", old.isolation != new.isolation),
         ("quotas", old.quotas != new.quotas),
         ("roles", old.roles != new.roles),
+        ("readers", old.readers != new.readers),
         ("secrets", secrets(old) != secrets(new)),
     ])
 }

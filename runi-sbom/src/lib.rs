@@ -79,4 +79,4 @@ pub use rollback::{LastVersionError, check_rollback, record_last_version};
 pub use statement::{Attestation, AttestedChanges, Provenance, TestResults};
 pub use transfer::PendingUpload;
 pub use tree::ArtifactTree;
-pub use verify::{TrustPolicy, Verification, VerificationCheck, verify};
+pub use verify::{TrustPolicy, Verification, VerificationCheck, verify, verify_with_detached};

@@ -102,6 +102,16 @@ impl Verification {
 /// Runs every check that `trust` requires. A failed check does not stop the others.
 #[must_use]
 pub fn verify(artifact: &Artifact, trust: &TrustPolicy) -> Verification {
+    verify_with_detached(artifact, trust, [])
+}
+
+/// Like [`verify`], with further signatures from [`Artifact::trusted_signatures`].
+#[must_use]
+pub fn verify_with_detached<'s>(
+    artifact: &Artifact,
+    trust: &TrustPolicy,
+    detached: impl IntoIterator<Item = &'s String>,
+) -> Verification {
     let contents = match artifact.check_contents() {
         Ok(files) => Ok(format!(
             "{} layers and {files} files match their hashes",
@@ -109,7 +119,7 @@ pub fn verify(artifact: &Artifact, trust: &TrustPolicy) -> Verification {
         )),
         Err(error) => Err(error.into()),
     };
-    let found = signatures(artifact, trust);
+    let found = signatures(artifact, trust, detached);
     let name = match &trust.workspace {
         Some(wanted) if wanted != artifact.name() => Err(VerifyError::WrongWorkspace {
             found: artifact.name().to_owned(),
@@ -199,9 +209,18 @@ impl AttachedSignatures {
     }
 }
 
-fn signatures(artifact: &Artifact, trust: &TrustPolicy) -> AttachedSignatures {
+fn signatures<'s>(
+    artifact: &Artifact,
+    trust: &TrustPolicy,
+    detached: impl IntoIterator<Item = &'s String>,
+) -> AttachedSignatures {
+    let attached = artifact.bundles().unwrap_or_else(|error| vec![Err(error)]);
+    let detached = detached
+        .into_iter()
+        .map(|json| SignatureBundle::from_json(json.clone().into_bytes()));
+
     let mut found = AttachedSignatures::default();
-    for bundle in artifact.bundles().unwrap_or_else(|error| vec![Err(error)]) {
+    for bundle in attached.into_iter().chain(detached) {
         match bundle
             .map_err(VerifyError::from)
             .and_then(|bundle| trusted(&bundle, trust))
@@ -392,6 +411,16 @@ impl Artifact {
                     .and_then(SignatureBundle::from_json)
             })
             .collect())
+    }
+
+    /// The attached signatures whose signers `trust` accepts, as Sigstore bundles in JSON.
+    #[must_use]
+    pub fn trusted_signatures(&self, trust: &TrustPolicy) -> Vec<String> {
+        let bundles = self.bundles().into_iter().flatten().flatten();
+        bundles
+            .filter(|bundle| trusted(bundle, trust).is_ok())
+            .map(|bundle| String::from_utf8_lossy(bundle.as_json()).into_owned())
+            .collect()
     }
 
     /// Signs an attestation and attaches it to the artifact, replacing an earlier one of the same

@@ -9,6 +9,7 @@ use runi_api::v1::{Agent, Resources, Server, Status};
 #[derive(Debug, Default)]
 pub struct HerdRow {
     pub name: String,
+    pub environment: String,
     pub doc: String,
     /// The members of each role.
     pub roles: Vec<(String, Vec<String>)>,
@@ -37,7 +38,7 @@ pub fn herds(site: &PageContext<'_>, herds: &[HerdRow]) -> String {
     let row = |herd: &HerdRow| {
         let [cores, memory] = usage(herd.used, herd.quotas);
         [
-            html! { a href=(with_query(&PageName::Datasets.file(), &[("herd", &herd.name)])) { (herd.name) } small { (herd.doc) } },
+            html! { a href=(with_query(&PageName::Datasets.file(), &[("herd", &herd.name)])) { (herd.name) } " in " (herd.environment) small { (herd.doc) } },
             html! { @for (role, members) in &herd.roles { div { b { (role) } ": " (members.join(", ")) } } },
             count(herd.running),
             count(herd.waiting),

@@ -129,7 +129,7 @@ fn budget_row(budget: &Budget, money: impl Fn(f64) -> String) -> [Markup; 5] {
         })
     };
     [
-        text(&budget.herd),
+        text(format!("{} in {}", budget.herd, budget.environment)),
         state,
         text(money(budget.spent)),
         limit(budget.warn),

@@ -24,7 +24,7 @@ fn visible<'c>(site: &PageContext<'_>, catalog: &'c Catalog, at: usize) -> Optio
     catalog
         .datasets
         .get(at)
-        .filter(|dataset| (site.shows)(&dataset.herd))
+        .filter(|dataset| (site.shows)(catalog, dataset))
 }
 
 fn column_link(dataset: &Dataset, column: usize) -> String {
@@ -230,7 +230,7 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
     let visible = |at: ColumnRef| {
         catalog
             .column(at)
-            .filter(|(dataset, _)| (site.shows)(&dataset.herd))
+            .filter(|(dataset, _)| (site.shows)(catalog, dataset))
     };
     let neighbors = |at: ColumnRef, direction: Direction| {
         visible(at)

@@ -96,7 +96,7 @@ pub fn write_all<E>(
     let site = PageContext {
         viewer: None,
         now,
-        shows: &|_| true,
+        shows: &|_, _| true,
     };
     let LocalHistory { runs, outcomes } = write_runs(&site, catalog, records, write)?;
 

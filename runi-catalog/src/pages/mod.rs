@@ -18,6 +18,7 @@ pub use files::write_all;
 pub use runs::{quarantine, run, runs};
 
 use crate::web::POLICY;
+use crate::{Catalog, Dataset};
 use maud::{DOCTYPE, Markup, html};
 use parts::{sentence, time};
 use std::time::SystemTime;
@@ -120,7 +121,7 @@ pub struct PageContext<'a> {
     pub viewer: Option<&'a str>,
     pub now: SystemTime,
     /// Whether the viewer may see the datasets of a herd.
-    pub shows: &'a dyn Fn(&str) -> bool,
+    pub shows: &'a dyn Fn(&Catalog, &Dataset) -> bool,
 }
 
 impl PageContext<'_> {

@@ -171,10 +171,10 @@ fn recorded(
     record: &RunRecord,
     catalog: Option<&Catalog>,
 ) -> Markup {
-    let own = catalog
-        .iter()
-        .flat_map(|catalog| &catalog.datasets)
-        .filter(|dataset| dataset.herd == run.herd && (site.shows)(&dataset.herd));
+    let own = catalog.iter().flat_map(|catalog| {
+        let datasets = catalog.datasets.iter();
+        datasets.filter(|dataset| dataset.herd == run.herd && (site.shows)(catalog, dataset))
+    });
     let written = own.filter_map(|dataset| {
         Some((
             dataset

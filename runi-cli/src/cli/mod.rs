@@ -13,6 +13,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use runi_lang::select::EXCLUDE;
 use runi_lang::workspace::FileTree;
+use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -137,6 +138,12 @@ pub(crate) struct GlobalArgs {
 }
 
 impl GlobalArgs {
+    /// The environment of `--env`, or the default one.
+    pub(crate) fn environment(&self) -> String {
+        let name = self.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT);
+        name.to_owned()
+    }
+
     /// The directory of `-C`, or else the current one.
     pub(crate) fn directory(&self) -> &Path {
         self.directory.as_deref().unwrap_or(Path::new("."))

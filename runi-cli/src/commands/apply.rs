@@ -21,14 +21,14 @@ New, changed and drifted scenarios run once, followed by their downstream scenar
 Examples:
   runi apply
   runi apply --wait
+  runi apply --env prod --artifact oci://ghcr.io/acme/orders:1.2.0
   runi apply release.plan")]
 pub(crate) struct ApplyArgs {
     /// Apply a plan saved by `runi plan --out`
-    #[arg(value_name = "PLAN")]
+    #[arg(value_name = "PLAN", conflicts_with_all = ["artifact", "keep_drift"])]
     pub plan: Option<PathBuf>,
-    /// Do not rerun drifted scenarios
-    #[arg(long, conflicts_with = "plan")]
-    pub keep_drift: bool,
+    #[command(flatten)]
+    pub source: plan::PlanSource,
     /// Also remove scenarios and herds that the workspace no longer declares
     #[arg(long)]
     pub remove: bool,
@@ -53,7 +53,7 @@ pub(super) fn exec(
             };
             Plan::decode(bytes.as_slice()).map_err(damaged)?
         }
-        None => plan::make(&cluster, args.keep_drift, global, shell)?,
+        None => plan::make(&cluster, &args.source, global, shell)?,
     };
     execute(&cluster, plan, args.remove, args.wait, shell)
 }

@@ -165,8 +165,12 @@ fn plan(
         return Err(has_problems());
     }
     // Drift is not part of the change under review.
+    let source = super::plan::PlanSource {
+        artifact: None,
+        keep_drift: true,
+    };
     let made = ClusterSession::connect()
-        .and_then(|cluster| super::plan::make(&cluster, true, global, shell));
+        .and_then(|cluster| super::plan::make(&cluster, &source, global, shell));
     made.map_err(|error| {
         if error.is_reported {
             has_problems()

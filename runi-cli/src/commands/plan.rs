@@ -10,12 +10,10 @@ use crate::render::text::{bytes, plural};
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use prost::Message;
-use runi_api::MAX_MESSAGE;
 use runi_api::v1::{MakePlanRequest, Plan, UploadArtifactRequest};
-use runi_lang::workspace::manifest::{
-    DEFAULT_ENVIRONMENT, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey,
-};
-use runi_sbom::{ArtifactSigner, TrustPolicy, verify};
+use runi_api::{Client, MAX_MESSAGE};
+use runi_lang::workspace::manifest::{KeyOwner, SignaturePurpose, TrustSettings, TrustedKey};
+use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, TrustPolicy, verify};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -27,17 +25,29 @@ overridden, ? awaiting approval.
 Examples:
   runi plan
   runi plan --env prod --out release.plan
+  runi plan --env prod --artifact oci://ghcr.io/acme/orders:1.2.0
   runi apply release.plan")]
 pub(crate) struct PlanArgs {
     /// Save the plan for `runi apply FILE`
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Do not rerun drifted scenarios
-    #[arg(long)]
-    pub keep_drift: bool,
+    #[command(flatten)]
+    pub source: PlanSource,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
+}
+
+/// What `runi plan` and `runi apply` deploy.
+#[derive(Debug, Args)]
+pub(crate) struct PlanSource {
+    /// Deploy a published artifact instead of building the workspace, such as
+    /// oci://ghcr.io/acme/orders@sha256:…
+    #[arg(long, value_name = "REF")]
+    pub artifact: Option<ArtifactReference>,
+    /// Do not rerun drifted scenarios
+    #[arg(long)]
+    pub keep_drift: bool,
 }
 
 pub(super) fn exec(
@@ -46,7 +56,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let cluster = ClusterSession::connect()?;
-    let plan = make(&cluster, args.keep_drift, global, shell)?;
+    let plan = make(&cluster, &args.source, global, shell)?;
     match args.format {
         DataFormat::Human => print(&plan, shell),
         DataFormat::Json => shell.print_json(&runi_api::json::value(&plan))?,
@@ -74,32 +84,43 @@ pub(super) fn print(plan: &Plan, shell: &Shell) {
     );
 }
 
-/// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the
-/// cluster. Prints errors before it fails.
+/// Uploads an artifact, and compares it with the cluster. Prints errors before it fails.
 pub(super) fn make(
     cluster: &ClusterSession,
-    keep_drift: bool,
+    source: &PlanSource,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Plan, CommandError> {
-    let artifact = artifact::current(global, shell)?;
-    let environment = global
-        .env
-        .clone()
-        .unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned());
+    let artifact = artifact::open_or_build(source.artifact.as_ref(), global, shell)?;
     let request = MakePlanRequest {
         artifact: artifact.digest().to_string(),
-        environment,
-        keep_drift,
+        environment: global.environment(),
+        keep_drift: source.keep_drift,
+        rollback: false,
     };
+    let make_plan = async |client: &mut Client| client.make_plan(request.clone()).await;
 
-    // Skip the upload if the cluster already has this artifact and its signatures.
-    if let Some(plan) = cluster.find(shell, async |client| {
-        client.make_plan(request.clone()).await
-    })? {
+    if source.artifact.is_some() {
+        // The cluster verifies it. It may have been signed again since an earlier upload.
+        let using = format!("{}@{}", artifact.name(), artifact.digest());
+        shell.status(StatusTone::Note, "Using", &using);
+    } else if let Some(plan) = cluster.find(shell, make_plan)? {
         return Ok(plan);
+    } else {
+        sign_as_account(cluster, &artifact, global, shell)?;
     }
 
+    upload(cluster, &artifact, &request.environment)?;
+    cluster.call_and_warn(shell, make_plan)
+}
+
+/// Tests the artifact and signs it with the account's key, unless that has already happened.
+fn sign_as_account(
+    cluster: &ClusterSession,
+    artifact: &Artifact,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let key = cluster.login().signing_key()?;
     let owner = KeyOwner::Key {
         public: key.public().to_base64(),
@@ -116,14 +137,14 @@ pub(super) fn make(
         today: crate::comparison::today(),
     };
 
-    if !verify(&artifact, &trust).passed() {
-        match test_and_sign(&artifact, &ArtifactSigner::Key(key), global, shell) {
+    if !verify(artifact, &trust).passed() {
+        match test_and_sign(artifact, &ArtifactSigner::Key(key), global, shell) {
             Ok(passed) => shell.status(
                 StatusTone::Good,
                 "Signed",
                 &format!(
                     "{}; {} passed",
-                    artifact::name(&artifact),
+                    artifact::name(artifact),
                     plural(passed, "test")
                 ),
             ),
@@ -138,9 +159,17 @@ pub(super) fn make(
             Err(error) => return Err(error),
         }
     }
+    Ok(())
+}
 
+fn upload(
+    cluster: &ClusterSession,
+    artifact: &Artifact,
+    environment: &str,
+) -> Result<(), CommandError> {
     let upload = UploadArtifactRequest {
         archive: artifact.pack()?.into(),
+        environment: environment.to_owned(),
     };
     if upload.encoded_len() > MAX_MESSAGE {
         let size = bytes(upload.archive.len() as u64);
@@ -152,7 +181,5 @@ pub(super) fn make(
     }
 
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
-    cluster.call_and_warn(shell, async |client| {
-        client.make_plan(request.clone()).await
-    })
+    Ok(())
 }

@@ -11,7 +11,7 @@ use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
 use runi_agent::{Agent, DataDirectory};
 use runi_cluster::{
-    AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, lock_state_directory,
+    AutoscalerConfig, ClusterServer, NodeError, SliceLauncher, lock_state_directory,
 };
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
@@ -100,7 +100,7 @@ pub(crate) fn run_server(
             data,
             shell,
         )?;
-        server.start_gitops(directory.join("builds"), builder(Arc::clone(&agent)));
+        server.enable_deployments(directory.join("builds"), launcher(Arc::clone(&agent)));
         if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");
         }
@@ -121,8 +121,8 @@ pub(crate) fn run_server(
     })
 }
 
-/// Runs the server's GitOps builds in slices of the local agent.
-fn builder(agent: Arc<Agent>) -> CommitBuilder {
+/// Runs the server's builds in slices of the local agent.
+fn launcher(agent: Arc<Agent>) -> SliceLauncher {
     Box::new(move |directory, arguments| {
         let agent = Arc::clone(&agent);
         Box::pin(async move { Ok(agent.build(&directory, arguments).await?) })

@@ -356,6 +356,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
             Kind::Change => (33, '~', "changed"),
             Kind::Reschedule => (33, '~', "new schedule, does not run"),
             Kind::Remove => (31, '-', "not declared any more"),
+            Kind::Release => (33, '~', "new artifact, nothing runs"),
             Kind::Heal => (35, '!', "no run of this version has succeeded"),
             Kind::Run | Kind::Unspecified => (36, '>', "downstream of a scenario that reruns"),
         };

@@ -1,21 +1,18 @@
-//! User and service accounts, and permission checks.
+//! User and service accounts.
 
 use super::Auth;
-use super::audit::{only, record};
+use super::audit::record;
 use super::caller::Caller;
-use super::rbac::{AccessDenied, HERDS, decide, find_herd};
 use super::tokens::StoredToken;
-use crate::store::table::{Key, Plain, Table};
+use crate::store::table::Table;
 use crate::store::{BarnError, Transaction};
 use crate::util::DAY;
 use runi_api::v1 as api;
-use runi_lang::workspace::Permission;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 use tonic::Status;
 
 pub(crate) const ACCOUNTS: Table<str, AccountRecord> = Table::new("accounts/");
-pub(crate) const POLICY: Key<String, Plain> = Key::new("policy");
 
 /// The maximum length of a name, in bytes.
 const MAX_NAME: usize = 200;
@@ -223,84 +220,13 @@ impl Auth {
         Ok(Some(account.to_api(name)))
     }
 
-    /// The signature policy in `Runi.toml` syntax, with the signing keys of all valid tokens.
-    pub(crate) fn policy_text(&self) -> Result<String, BarnError> {
-        let mut text = POLICY.value(&self.barn)?.unwrap_or_default();
-        let tokens = self
-            .tokens()?
-            .into_iter()
-            .map(|(token, _)| token)
-            .filter(|token| !token.signing_key.is_empty());
-        for (
-            number,
-            StoredToken {
-                account,
-                signing_key,
-                ..
-            },
-        ) in tokens.enumerate()
-        {
-            text.push_str(&format!(
-                "\n[keys.\"account {account} {number}\"]\npublic = \"{signing_key}\"\n"
-            ));
-        }
-        Ok(text)
-    }
-
-    /// Evaluates RBAC without auditing. A grant comes with its explanation.
-    pub(crate) fn decide(
-        &self,
-        caller: &Caller,
-        permission: Permission,
-        herd: &str,
-    ) -> Result<Result<String, AccessDenied>, BarnError> {
-        let declared = find_herd(&self.barn, herd)?;
-        Ok(decide(
-            caller,
-            permission,
-            herd,
-            declared.as_ref().map(|stored| &stored.herd),
-        ))
-    }
-
-    /// Whether the caller can read the runs of at least one herd, which planning requires.
-    pub(crate) fn has_any_role(&self, caller: &Caller) -> Result<bool, BarnError> {
-        let herds = HERDS.values(&self.barn)?;
-        let needs_none = caller.has_all_roles
-            && caller
-                .scope
-                .as_ref()
-                .is_none_or(|scope| Permission::ReadRuns.is_granted_by(&scope.can));
-        Ok(needs_none
-            || herds.iter().any(|stored| {
-                decide(
-                    caller,
-                    Permission::ReadRuns,
-                    &stored.herd.name,
-                    Some(&stored.herd),
-                )
-                .is_ok()
-            }))
-    }
-
-    /// Enforces a permission in a herd, and audits a denial.
-    pub(crate) async fn require(
-        &self,
-        caller: &Caller,
-        permission: Permission,
-        herd: &str,
-    ) -> Result<(), Status> {
-        match self.decide(caller, permission, herd)? {
-            Ok(_) => Ok(()),
-            Err(reason) => Err(self
-                .deny_for(
-                    only(herd),
-                    &caller.name,
-                    &format!("{} in the herd `{herd}`", permission.phrase()),
-                    reason,
-                )
-                .await),
-        }
+    /// The public keys with which the holders of valid tokens sign artifacts, with their accounts.
+    pub(crate) fn signing_keys(&self) -> Result<Vec<(String, String)>, BarnError> {
+        let tokens = self.tokens()?.into_iter().map(|(token, _)| token);
+        Ok(tokens
+            .filter(|token| !token.signing_key.is_empty())
+            .map(|token| (token.account, token.signing_key))
+            .collect())
     }
 }
 

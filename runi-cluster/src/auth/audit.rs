@@ -2,6 +2,7 @@
 //! it describes, and is visible to the herds that it concerns.
 
 use super::Auth;
+use crate::store::keys::HerdId;
 use crate::store::table::{Plain, Table, to_json};
 use crate::store::{AUDIT, BarnError, Transaction, audit_hash};
 use runi_api::v1::audit_record::Category;
@@ -31,18 +32,24 @@ struct AuditEntry {
 }
 
 /// The herds that may read a record, each with an optional redacted version of the action.
-pub(crate) type AuditReaders = BTreeMap<String, Option<String>>;
+pub(crate) type AuditReaders = BTreeMap<HerdId, Option<String>>;
 
 /// Makes a record visible to one herd.
-pub(crate) fn only(herd: &str) -> AuditReaders {
-    AuditReaders::from([(herd.to_owned(), None)])
+pub(crate) fn only(herd: &HerdId) -> AuditReaders {
+    AuditReaders::from([(herd.clone(), None)])
 }
+
+/// Selects the herds whose records a report has. `None` selects the whole log.
+pub(crate) type AuditFilter<'f> = Option<&'f dyn Fn(&HerdId) -> bool>;
 
 impl AuditEntry {
     fn new(who: &str, action: &str, denial_reason: Option<&str>, herds: AuditReaders) -> Self {
         let herds = herds
             .iter()
-            .map(|(herd, action)| (sanitize(herd), action.as_deref().map(sanitize)))
+            .map(|(herd, action)| {
+                let herd = HerdId::new(&sanitize(herd.name()), &sanitize(herd.environment()));
+                (herd, action.as_deref().map(sanitize))
+            })
             .collect();
         Self {
             time: SystemTime::now(),
@@ -54,11 +61,10 @@ impl AuditEntry {
         }
     }
 
-    /// The record as a herd sees it, or as an administrator does if `herd` is `None`. Returns
-    /// `None` if it is not visible to the herd.
-    fn visible_to(mut self, herd: Option<&str>) -> Option<AuditRecord> {
-        let own = match herd {
-            Some(herd) => self.herds.remove(herd)?,
+    /// The record as the selected herds see it. `None` if it is not visible to them.
+    fn visible_to(self, herds: AuditFilter<'_>) -> Option<AuditRecord> {
+        let own = match herds {
+            Some(is_selected) => self.herds.into_iter().find(|(id, _)| is_selected(id))?.1,
             None => None,
         };
         let action = own.unwrap_or(self.action);
@@ -178,7 +184,7 @@ impl Auth {
     /// Verifies the whole hash chain and returns the newest records that match the filters.
     pub(crate) fn audit_report(
         &self,
-        herd: Option<&str>,
+        herds: AuditFilter<'_>,
         limit: usize,
         period: Option<&Range<SystemTime>>,
     ) -> Result<AuditReport, BarnError> {
@@ -209,12 +215,14 @@ impl Auth {
                 last = *hash;
 
                 // With a filter, any record may be among the newest matches.
-                if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64
+                if herds.is_some()
+                    || period.is_some()
+                    || total.saturating_sub(number) < limit as u64
                 {
                     let stored: AuditEntry =
                         serde_json::from_slice(text).map_err(std::io::Error::other)?;
                     if period.is_none_or(|period| period.contains(&stored.time)) {
-                        records.extend(stored.visible_to(herd));
+                        records.extend(stored.visible_to(herds));
                     }
                     if records.len() > limit {
                         records.pop_front();

@@ -4,6 +4,7 @@
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod caller;
+pub(crate) mod herds;
 pub(crate) mod logins;
 pub(crate) mod oidc;
 pub(crate) mod rbac;

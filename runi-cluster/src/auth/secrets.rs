@@ -1,8 +1,9 @@
-//! Herd secrets, encrypted at rest.
+//! The secrets of each herd in each environment, versioned and encrypted at rest.
 
 use super::audit::{only, record_for};
 use super::vault::{SecretLabel, Vault, random};
-use crate::store::table::{Key, Nested, Table, TableRow};
+use crate::store::keys::HerdId;
+use crate::store::table::{Nested, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -16,12 +17,12 @@ use std::time::SystemTime;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-const SECRETS: Table<Nested<str, str>, StoredSecret> = Table::new("secrets/");
+/// One row for each version. The last one is current.
+const SECRETS: Table<Nested<HerdId, Nested<str, str>>, SecretVersion> = Table::new("secrets/");
 
-pub(crate) fn secret_key(herd: &str, name: &str) -> Key<StoredSecret> {
-    SECRETS.under(herd).key(name)
-}
-
+/// How many versions of a secret are retained. Generated keys are never dropped, because nobody else
+/// has a copy.
+const KEPT_VERSIONS: usize = 10;
 /// The `changed_by` value of generated keys. It is not a valid account name.
 const GENERATED: &str = "the cluster";
 /// The prefix of a secret reference.
@@ -30,12 +31,43 @@ const SCHEME: &str = "secret://";
 const OWN_SCOPE: &str = "workspace";
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredSecret {
+struct SecretVersion {
+    herd: HerdId,
+    name: String,
     version: u32,
     changed: SystemTime,
     changed_by: String,
+    /// Whether the cluster has generated the value.
+    is_generated: bool,
     /// The ciphertext, in Base64.
     sealed: String,
+}
+
+impl SecretVersion {
+    fn to_api(&self) -> Secret {
+        Secret {
+            herd: self.herd.name().to_owned(),
+            environment: self.herd.environment().to_owned(),
+            name: self.name.clone(),
+            version: self.version,
+            changed: Some(self.changed.into()),
+            changed_by: self.changed_by.clone(),
+        }
+    }
+}
+
+fn versions_of(herd: &HerdId, name: &str) -> Table<str, SecretVersion> {
+    // A reference can have slashes, which would reach into the rows of another secret.
+    SECRETS.under(herd).under(&name.replace('/', "%2F"))
+}
+
+fn version_id(version: u32) -> String {
+    format!("{version:010}")
+}
+
+/// The arguments of `runi cluster secret` that name a secret.
+pub(crate) fn secret_arguments(herd: &HerdId, name: &str) -> String {
+    format!("{}/{name} --env {}", herd.name(), herd.environment())
 }
 
 /// Parses a reference into herd and name. `own` is the herd of the referring scenario.
@@ -53,36 +85,50 @@ pub(crate) enum SecretChange<'v> {
     GenerateIfMissing,
     /// Replaces a generated key with a new one.
     Rotate,
+    /// Stores the value of an earlier version again.
+    Restore(u32),
+    /// Destroys all versions.
     Remove,
 }
 
-/// Rejects a change that does not apply to the `current` secret, or that would destroy a generated
-/// key without `force`. Nobody has a copy of such a key, so rows encrypted with it would be lost.
+/// Rejects a change that does not apply to a secret with these `versions`, or that would replace or
+/// destroy a generated key without `force`.
 fn check_change(
-    path: &str,
-    current: Option<&StoredSecret>,
+    herd: &HerdId,
+    name: &str,
+    versions: &[SecretVersion],
     change: SecretChange<'_>,
     force: bool,
 ) -> Result<(), Status> {
-    let owner = current.map(|secret| secret.changed_by.as_str());
+    let secret = format!("`{}/{name}` in `{}`", herd.name(), herd.environment());
+    let Some(current) = versions.last() else {
+        return match change {
+            SecretChange::Set(_) | SecretChange::GenerateIfMissing => Ok(()),
+            _ => Err(Status::not_found(format!("there is no secret {secret}"))),
+        };
+    };
 
-    match (change, owner) {
-        (SecretChange::Rotate | SecretChange::Remove, None) => {
-            Err(Status::not_found(format!("there is no secret `{path}`")))
-        }
-        (SecretChange::GenerateIfMissing, Some(_)) => Err(Status::already_exists(format!(
-            "the secret `{path}` already exists"
+    let has_generated = versions.iter().any(|version| version.is_generated);
+    match change {
+        SecretChange::GenerateIfMissing => Err(Status::already_exists(format!(
+            "the secret {secret} already exists"
         ))),
-        (_, Some(GENERATED)) if !force => Err(Status::failed_precondition(format!(
-            "`{path}` is a generated key: without it, existing encrypted rows cannot be \
-             decrypted, and masked values will change; use `--force` to continue"
-        ))),
-        (SecretChange::Rotate, Some(owner)) if owner != GENERATED => {
+        SecretChange::Remove if has_generated && !force => {
             Err(Status::failed_precondition(format!(
-                "`{path}` was set by `{owner}`, so the cluster cannot rotate it; use `runi \
-                 cluster secret set {path}`"
+                "{secret} has a generated key: without it, existing encrypted rows can never be \
+                 decrypted, and masked values will change; use `--force` to continue"
             )))
         }
+        _ if current.is_generated && !force => Err(Status::failed_precondition(format!(
+            "{secret} is a generated key: with another one, runs cannot decrypt existing rows, \
+             and masked values will change; use `--force` to continue"
+        ))),
+        SecretChange::Rotate if !current.is_generated => Err(Status::failed_precondition(format!(
+            "{secret} was set by `{}`, so the cluster cannot rotate it; use `runi cluster secret \
+             set {}`",
+            current.changed_by,
+            secret_arguments(herd, name)
+        ))),
         _ => Ok(()),
     }
 }
@@ -92,8 +138,13 @@ fn check_change(
 pub(crate) enum SecretError {
     #[error("`{reference}` does not belong to the scenario's herd `{herd}`")]
     ForeignHerd { reference: String, herd: String },
-    #[error("the secret `{reference}` is missing; create it with `runi cluster secret set {path}`")]
-    Missing { reference: String, path: String },
+    #[error(
+        "the secret `{reference}` is missing; create it with `runi cluster secret set {arguments}`"
+    )]
+    Missing {
+        reference: String,
+        arguments: String,
+    },
     #[error(transparent)]
     Store(#[from] BarnError),
 }
@@ -112,92 +163,140 @@ impl SecretStore {
 
     /// The only write path for secrets. Returns the new version, or the one that was removed.
     ///
-    /// The write is conditional on the revision that [`check_change`] saw, so a key that is
+    /// The write is conditional on the versions that [`check_change`] saw, so a key that is
     /// generated concurrently cannot bypass the check.
     pub(crate) async fn change(
         &self,
-        herd: &str,
+        herd: &HerdId,
         name: &str,
         change: SecretChange<'_>,
         force: bool,
         by: &str,
     ) -> Result<Secret, Status> {
-        let key = secret_key(herd, name);
-        let path = format!("{herd}/{name}");
-        let (current, revision) = key.get(&self.barn)?.unzip();
-        check_change(&path, current.as_ref(), change, force)?;
+        let table = versions_of(herd, name);
+        let rows = table.rows(&self.barn)?;
+        let versions: Vec<_> = rows
+            .iter()
+            .map(TableRow::decode)
+            .collect::<Result<_, _>>()?;
+        check_change(herd, name, &versions, change, force)?;
 
-        let version = current.as_ref().map_or(0, |secret| secret.version) + 1;
-        let label = SecretLabel {
-            herd,
-            name,
-            version,
-        };
-        let next = match change {
-            SecretChange::Set(value) => Some(self.seal(label, value, by)?),
-            SecretChange::GenerateIfMissing | SecretChange::Rotate => {
-                let value = Zeroizing::new(URL_SAFE_NO_PAD.encode(*random::<32>()?));
-                Some(self.seal(label, value.as_bytes(), GENERATED)?)
+        let number = versions.last().map_or(0, |current| current.version) + 1;
+        let next_key = table.key(&version_id(number));
+        let mut transaction = Transaction::default().require(&next_key, 0);
+        if let Some(current) = rows.last() {
+            transaction = transaction.require(&current.key, current.revision);
+        }
+
+        let next = self.next_version(herd, name, number, &versions, change, by)?;
+        let expired = versions.len().saturating_sub(KEPT_VERSIONS - 1);
+        for (index, (row, version)) in rows.iter().zip(&versions).enumerate() {
+            if next.is_none() || index < expired && !version.is_generated {
+                transaction = transaction.remove(&row.key);
             }
-            SecretChange::Remove => None,
-        };
+        }
+        if let Some(next) = &next {
+            transaction = transaction.try_put(&next_key, next)?;
+        }
 
-        let transaction = Transaction::default().require(&key, revision.unwrap_or(0));
-        let (transaction, verb) = match &next {
-            Some(secret) => (transaction.try_put(&key, secret)?, "stored"),
-            None => (transaction.remove(&key), "removed"),
+        let verb = match change {
+            SecretChange::Remove => "removed".to_owned(),
+            SecretChange::Restore(version) => format!("restored version {version} of"),
+            _ => "stored".to_owned(),
         };
-        let action = format!("{verb} the secret `{path}`");
+        let path = format!("{}/{name}", herd.name());
+        let action = format!("{verb} the secret `{path}` in `{}`", herd.environment());
         let transaction = record_for(only(herd), transaction, by, action)?;
         let outcome = self.barn.commit(transaction).await?;
 
-        match next.or(current) {
-            Some(secret) if outcome.committed => Ok(to_api(herd, name, secret)),
+        match next.as_ref().or(versions.last()) {
+            Some(secret) if outcome.committed => Ok(secret.to_api()),
             _ => Err(Status::aborted(format!(
                 "`{path}` was modified concurrently; try again"
             ))),
         }
     }
 
-    fn seal(&self, label: SecretLabel<'_>, value: &[u8], owner: &str) -> io::Result<StoredSecret> {
-        Ok(StoredSecret {
-            version: label.version,
-            changed: SystemTime::now(),
-            changed_by: owner.to_owned(),
-            sealed: STANDARD.encode(self.vault.seal(label, value)?),
-        })
-    }
-
-    /// All secrets of a herd, or of all herds, without their values.
-    pub(crate) fn list(&self, herd: &str) -> Result<Vec<Secret>, BarnError> {
-        let secret = |row: &TableRow<StoredSecret>| {
-            let (owner, name) = row.id().split_once('/')?;
-            (herd.is_empty() || owner == herd).then(|| Ok(to_api(owner, name, row.decode()?)))
-        };
-        SECRETS
-            .rows(&self.barn)?
-            .iter()
-            .filter_map(secret)
-            .collect()
-    }
-
-    pub(crate) fn value(
+    /// The version that a change adds, if any.
+    fn next_version(
         &self,
-        herd: &str,
+        herd: &HerdId,
         name: &str,
-    ) -> Result<Option<Zeroizing<Vec<u8>>>, BarnError> {
-        let Some((stored, _)) = secret_key(herd, name).get(&self.barn)? else {
-            return Ok(None);
+        version: u32,
+        earlier: &[SecretVersion],
+        change: SecretChange<'_>,
+        by: &str,
+    ) -> Result<Option<SecretVersion>, Status> {
+        let (value, is_generated, by) = match change {
+            SecretChange::Set(value) => (Zeroizing::new(value.to_vec()), false, by),
+            SecretChange::GenerateIfMissing | SecretChange::Rotate => {
+                let key = URL_SAFE_NO_PAD.encode(*random::<32>()?);
+                (Zeroizing::new(key.into_bytes()), true, GENERATED)
+            }
+            SecretChange::Restore(wanted) => {
+                let found = earlier.iter().find(|it| it.version == wanted);
+                let found = found.ok_or_else(|| {
+                    Status::not_found(format!(
+                        "the secret has no version {wanted}; `runi cluster secret list \
+                         --all-versions` lists them"
+                    ))
+                })?;
+                (self.open(found)?, found.is_generated, by)
+            }
+            SecretChange::Remove => return Ok(None),
+        };
+
+        let label = SecretLabel {
+            herd,
+            name,
+            version,
+        };
+        Ok(Some(SecretVersion {
+            herd: herd.clone(),
+            name: name.to_owned(),
+            version,
+            changed: SystemTime::now(),
+            changed_by: by.to_owned(),
+            is_generated,
+            sealed: STANDARD.encode(self.vault.seal(label, &value)?),
+        }))
+    }
+
+    fn open(&self, stored: &SecretVersion) -> io::Result<Zeroizing<Vec<u8>>> {
+        let label = SecretLabel {
+            herd: &stored.herd,
+            name: &stored.name,
+            version: stored.version,
         };
         let sealed = STANDARD.decode(&stored.sealed).map_err(io::Error::other)?;
-        Ok(Some(self.vault.open_sealed(
-            SecretLabel {
-                herd,
-                name,
-                version: stored.version,
-            },
-            &sealed,
-        )?))
+        self.vault.open_sealed(label, &sealed)
+    }
+
+    /// All secrets without their values: the current version of each, or all of them.
+    pub(crate) fn list(&self, all_versions: bool) -> Result<Vec<Secret>, BarnError> {
+        let mut versions = SECRETS.values(&self.barn)?;
+        if !all_versions {
+            versions.reverse();
+            versions.dedup_by(|one, other| (&one.herd, &one.name) == (&other.herd, &other.name));
+            versions.reverse();
+        }
+        Ok(versions.iter().map(SecretVersion::to_api).collect())
+    }
+
+    /// The current value.
+    pub(crate) fn value(
+        &self,
+        herd: &HerdId,
+        name: &str,
+    ) -> Result<Option<Zeroizing<Vec<u8>>>, BarnError> {
+        let newest = versions_of(herd, name).rows_before(&self.barn, "", 1)?;
+        let Some(stored) = newest.first().map(TableRow::decode).transpose()? else {
+            return Ok(None);
+        };
+
+        // The name of a herd can have slashes, too.
+        let is_own = stored.herd == *herd && stored.name == name;
+        Ok(is_own.then(|| self.open(&stored)).transpose()?)
     }
 
     /// Resolves the secrets that a run needs. `references` maps each one to whether it is generated
@@ -219,6 +318,7 @@ impl SecretStore {
                 });
             }
 
+            let herd = &HerdId::of(run);
             let mut value = self.value(herd, name)?;
             if value.is_none() && *generate_if_missing {
                 // If the secret was created concurrently, that value wins.
@@ -237,7 +337,7 @@ impl SecretStore {
             let Some(value) = value else {
                 return Err(SecretError::Missing {
                     reference: reference.clone(),
-                    path: format!("{herd}/{name}"),
+                    arguments: secret_arguments(herd, name),
                 });
             };
             values.insert(reference.clone(), Bytes::copy_from_slice(&value));
@@ -247,44 +347,41 @@ impl SecretStore {
     }
 }
 
-fn to_api(herd: &str, name: &str, stored: StoredSecret) -> Secret {
-    Secret {
-        herd: herd.to_owned(),
-        name: name.to_owned(),
-        version: stored.version,
-        changed: Some(stored.changed.into()),
-        changed_by: stored.changed_by,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::SecretChange::{GenerateIfMissing, Remove, Rotate, Set};
+    use super::SecretChange::{GenerateIfMissing, Remove, Restore, Rotate, Set};
     use super::*;
 
-    fn is_allowed(owner: &str, change: SecretChange<'_>, force: bool) -> bool {
-        let current = StoredSecret {
+    /// `generated` has an entry for each version.
+    fn is_allowed(generated: &[bool], change: SecretChange<'_>, force: bool) -> bool {
+        let herd = HerdId::new("crm", "prod");
+        let version = |is_generated: &bool| SecretVersion {
+            herd: herd.clone(),
+            name: "key".to_owned(),
             version: 1,
             changed: SystemTime::now(),
-            changed_by: owner.to_owned(),
+            changed_by: String::new(),
+            is_generated: *is_generated,
             sealed: String::new(),
         };
-        check_change("crm/key", Some(&current), change, force).is_ok()
+        let versions: Vec<_> = generated.iter().map(version).collect();
+        check_change(&herd, "key", &versions, change, force).is_ok()
     }
 
     #[test]
-    fn destroying_a_generated_key_requires_force() {
-        for change in [Set(b"other"), Rotate, Remove] {
-            assert!(!is_allowed(GENERATED, change, false));
-            assert!(is_allowed(GENERATED, change, true));
+    fn replacing_or_destroying_a_generated_key_requires_force() {
+        for change in [Set(b"other"), Rotate, Restore(1), Remove] {
+            assert!(!is_allowed(&[true], change, false));
+            assert!(is_allowed(&[true], change, true));
         }
-        assert!(is_allowed("ada", Set(b"other"), false));
+        assert!(is_allowed(&[true, false], Set(b"other"), false));
+        assert!(!is_allowed(&[true, false], Remove, false));
     }
 
     #[test]
     fn a_starting_run_never_overwrites_a_secret() {
-        for owner in [GENERATED, "ada"] {
-            assert!(!is_allowed(owner, GenerateIfMissing, true));
+        for is_generated in [true, false] {
+            assert!(!is_allowed(&[is_generated], GenerateIfMissing, true));
         }
     }
 }

@@ -8,6 +8,7 @@ use super::Auth;
 use super::audit::record;
 use super::caller::Caller;
 use super::rbac::AccessDenied;
+use crate::store::keys::HerdId;
 use crate::store::table::Table;
 use crate::store::{BarnError, Transaction};
 use runi_api::{audience, v1 as api};
@@ -26,14 +27,21 @@ pub(crate) struct TokenScope {
     /// Empty means all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub herds: BTreeSet<String>,
+    /// Slugs. Empty means all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub environments: BTreeSet<String>,
     pub can: BTreeSet<Permission>,
 }
 
 impl TokenScope {
     /// Denies anything outside the scope.
-    pub(crate) fn check(&self, permission: Permission, herd: &str) -> Result<(), AccessDenied> {
-        if !self.herds.is_empty() && !self.herds.contains(herd) {
-            return Err(AccessDenied::HerdOutOfScope(herd.to_owned()));
+    pub(crate) fn check(&self, permission: Permission, herd: &HerdId) -> Result<(), AccessDenied> {
+        let (name, environment) = (herd.name(), herd.environment());
+        if !self.herds.is_empty() && !self.herds.contains(name) {
+            return Err(AccessDenied::HerdOutOfScope(name.to_owned()));
+        }
+        if !self.environments.is_empty() && !self.environments.contains(environment) {
+            return Err(AccessDenied::EnvironmentOutOfScope(environment.to_owned()));
         }
         if !permission.is_granted_by(&self.can) {
             return Err(AccessDenied::PermissionOutOfScope(permission));
@@ -75,6 +83,12 @@ impl StoredToken {
                 .scope
                 .iter()
                 .flat_map(|scope| &scope.herds)
+                .cloned()
+                .collect(),
+            environments: self
+                .scope
+                .iter()
+                .flat_map(|scope| &scope.environments)
                 .cloned()
                 .collect(),
             can: self
@@ -228,11 +242,17 @@ impl Auth {
         } else {
             description.herds.join(", ")
         };
-        let action = format!(
+        let mut action = format!(
             "created the token {}, which can {} in {herds}",
             stored.id,
             description.can.join(", ")
         );
+        if !description.environments.is_empty() {
+            action.push_str(&format!(
+                ", only in {}",
+                description.environments.join(", ")
+            ));
+        }
         self.barn
             .commit(record(transaction, &caller.name, action)?)
             .await?;

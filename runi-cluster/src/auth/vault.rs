@@ -3,6 +3,7 @@
 //! The root key is stored only on servers, outside the replicated state. Each herd has a key
 //! derived from it. A ciphertext is bound to its herd, name and version as associated data.
 
+use crate::store::keys::HerdId;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::SecureRandom;
 use ring::rand::SystemRandom;
@@ -26,7 +27,7 @@ impl fmt::Debug for Vault {
 /// The associated data of an encrypted secret.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SecretLabel<'a> {
-    pub herd: &'a str,
+    pub herd: &'a HerdId,
     pub name: &'a str,
     pub version: u32,
 }
@@ -34,7 +35,7 @@ pub(crate) struct SecretLabel<'a> {
 impl SecretLabel<'_> {
     fn to_bytes(self) -> Vec<u8> {
         [
-            self.herd.as_bytes(),
+            self.herd.as_ref().as_bytes(),
             b"\0",
             self.name.as_bytes(),
             b"\0",
@@ -145,7 +146,7 @@ impl Vault {
     pub(crate) fn seal(&self, label: SecretLabel<'_>, value: &[u8]) -> io::Result<Vec<u8>> {
         let nonce = *random::<NONCE_LEN>()?;
         let mut sealed = value.to_vec();
-        let key = self.key(label.herd)?;
+        let key = self.key(label.herd.as_ref())?;
         key.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             Aad::from(label.to_bytes()),
@@ -164,14 +165,15 @@ impl Vault {
         let damaged = || {
             io::Error::other(format!(
                 "the secret `{}/{}` is damaged, or belongs to another cluster",
-                label.herd, label.name
+                label.herd.name(),
+                label.name
             ))
         };
         let (nonce, sealed) = sealed
             .split_first_chunk::<NONCE_LEN>()
             .ok_or_else(damaged)?;
         let mut value = Zeroizing::new(sealed.to_vec());
-        let opened = self.key(label.herd)?.open_in_place(
+        let opened = self.key(label.herd.as_ref())?.open_in_place(
             Nonce::assume_unique_for_key(*nonce),
             Aad::from(label.to_bytes()),
             &mut value,
@@ -202,7 +204,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let vault = Vault::open(directory.path(), true).unwrap();
         let label = SecretLabel {
-            herd: "finance",
+            herd: &HerdId::new("finance", "prod"),
             name: "key",
             version: 1,
         };
@@ -219,7 +221,7 @@ mod tests {
 
         for other in [
             SecretLabel {
-                herd: "hr",
+                herd: &HerdId::new("finance", "dev"),
                 ..label
             },
             SecretLabel {

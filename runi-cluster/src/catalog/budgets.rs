@@ -1,38 +1,37 @@
 //! Enforces the monthly `[budget]` of each herd.
 
 use super::cost::{PriceList, month_of, spent, today};
+use crate::store::keys::HerdId;
 use crate::store::{Barn, BarnError};
 use runi_api::v1::Budget;
 use runi_lang::workspace::Herd;
 use std::collections::BTreeMap;
 
-/// The status of every herd that has a budget, by name.
-pub(crate) fn budgets<'h>(
+/// The status of those of `herds` that have a budget.
+pub(crate) fn budgets(
     barn: &Barn,
-    herds: impl Iterator<Item = &'h Herd>,
-) -> Result<BTreeMap<String, Budget>, BarnError> {
+    herds: &BTreeMap<HerdId, Herd>,
+) -> Result<BTreeMap<HerdId, Budget>, BarnError> {
     let (prices, _) = PriceList::read(barn)?;
     let today = today();
     let amount = |hundredths: Option<u64>| hundredths.unwrap_or_default() as f64 / 100.0;
-    let budget = |Herd { name, budget, .. }: &Herd| {
-        let month = month_of(&today).to_owned();
-        let spent = spent(barn, &prices, name, &today)?;
-        Ok((
-            name.clone(),
-            Budget {
-                herd: name.clone(),
-                month,
-                spent,
-                warn: amount(budget.warn),
-                stop: amount(budget.stop),
-            },
-        ))
-    };
 
-    herds
-        .filter(|herd| herd.budget.warn.or(herd.budget.stop).is_some())
-        .map(budget)
-        .collect()
+    let mut budgets = BTreeMap::new();
+    for (id, Herd { budget, .. }) in herds {
+        if budget.warn.or(budget.stop).is_none() {
+            continue;
+        }
+        let status = Budget {
+            herd: id.name().to_owned(),
+            environment: id.environment().to_owned(),
+            month: month_of(&today).to_owned(),
+            spent: spent(barn, &prices, id, &today)?,
+            warn: amount(budget.warn),
+            stop: amount(budget.stop),
+        };
+        budgets.insert(id.clone(), status);
+    }
+    Ok(budgets)
 }
 
 /// The reason why runs are blocked, if they are. It omits amounts, which need `read:cost`.

@@ -1,6 +1,6 @@
 //! Daily resource usage and its cost. Only usage is stored; prices are applied on read.
 
-use crate::store::keys::{BudgetId, UsageId};
+use crate::store::keys::{BudgetId, HerdId, UsageId};
 use crate::store::table::{Key, Nested, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1 as api;
@@ -181,9 +181,8 @@ pub(crate) fn charge(
         .first()
         .map_or(0, |byte| byte % SHARDS);
     let used_key = USED.under(&day).key(&scenario);
-    let spent_key = spent_table(&day, &run.scenario.herd)
-        .under(&day)
-        .key(&part.to_string());
+    let herd = HerdId::new(&run.scenario.herd, &run.scenario.environment);
+    let spent_key = spent_table(&day, &herd).under(&day).key(&part.to_string());
 
     let new = || {
         (
@@ -229,7 +228,7 @@ pub(crate) fn charge(
 }
 
 /// A herd's usage in the month that contains `day`, by day and shard.
-fn spent_table(day: &str, herd: &str) -> Table<Nested<str, str>, UsageAmounts> {
+fn spent_table(day: &str, herd: &HerdId) -> Table<Nested<str, str>, UsageAmounts> {
     SPENT.under(&BudgetId::new(month_of(day), herd))
 }
 
@@ -237,7 +236,7 @@ fn spent_table(day: &str, herd: &str) -> Table<Nested<str, str>, UsageAmounts> {
 pub(crate) fn spent(
     barn: &Barn,
     prices: &PriceList,
-    herd: &str,
+    herd: &HerdId,
     today: &str,
 ) -> Result<f64, BarnError> {
     let table = spent_table(today, herd);
@@ -305,12 +304,13 @@ mod tests {
                 "2026-01-03",
                 "2099-01-01",
             ];
-            let keys = days
-                .iter()
-                .enumerate()
-                .map(|(part, day)| spent_table(day, "a").under(day).key(&part.to_string()));
+            let keys = days.iter().enumerate().map(|(part, day)| {
+                spent_table(day, &HerdId::new("a", "dev"))
+                    .under(day)
+                    .key(&part.to_string())
+            });
             let keys: Vec<_> = keys
-                .chain([spent_table("2026-01-03", "a/b")
+                .chain([spent_table("2026-01-03", &HerdId::new("a/b", "dev"))
                     .under("2026-01-03")
                     .key("0")])
                 .collect();
@@ -345,7 +345,7 @@ mod tests {
                         currency: "EUR".to_owned(),
                         since
                     },
-                    "a",
+                    &HerdId::new("a", "dev"),
                     "2026-01-31"
                 )
                 .unwrap(),

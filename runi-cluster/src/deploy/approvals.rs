@@ -8,7 +8,8 @@ use super::deployment::deployment_key;
 use crate::auth::Auth;
 use crate::auth::audit::{AuditReaders, record_as, record_for};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::HERDS;
+use crate::auth::herds::HERDS;
+use crate::store::keys::HerdId;
 use crate::store::table::{Key, Table, to_json};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1 as api;
@@ -81,7 +82,7 @@ fn approvers(demands: &[api::Demand]) -> BTreeSet<String> {
 /// truncate them.
 pub(crate) fn record_approved(
     transaction: Transaction,
-    herds: impl IntoIterator<Item = String>,
+    herds: impl IntoIterator<Item = HerdId>,
     demands: &[api::Demand],
     who: &str,
     action: &str,
@@ -94,10 +95,10 @@ pub(crate) fn record_approved(
             format!("{action}, approved by {}{detail}", names.join(", "))
         }
     };
-    let own = |herd: String| {
+    let own = |herd: HerdId| {
         let names = demands
             .iter()
-            .find(|demand| demand.herd == herd)
+            .find(|demand| demand.herd == herd.name())
             .map(|demand| demand.approved_by.clone());
         (
             herd,
@@ -127,10 +128,14 @@ impl ProposalRecord {
         )
     }
 
+    fn herd(&self, name: &str) -> HerdId {
+        HerdId::new(name, &self.change.environment)
+    }
+
     fn readers(&self) -> AuditReaders {
         self.required
             .keys()
-            .map(|herd| (herd.clone(), None))
+            .map(|herd| (self.herd(herd), None))
             .collect()
     }
 }
@@ -169,9 +174,12 @@ impl Approvals {
                 HERDS.key(name),
                 stored.as_ref().map_or(0, |(_, revision)| *revision),
             );
-            if let Some((stored, _)) = stored.filter(|(stored, _)| stored.herd.approvals > 0) {
-                required.insert(name.clone(), stored.herd.approvals);
-                herds.push(stored);
+            let deployed = stored.and_then(|(record, _)| {
+                record.in_environment(&change.environment)?.declared.clone()
+            });
+            if let Some(herd) = deployed.filter(|herd| herd.approvals > 0) {
+                required.insert(name.clone(), herd.approvals);
+                herds.push(herd);
             }
         }
         if required.is_empty() {
@@ -300,7 +308,7 @@ impl Approvals {
                 if let Some(account) = self.auth.caller(name)?
                     && self
                         .auth
-                        .decide(&account, Permission::ApprovePlans, herd)?
+                        .decide(&account, Permission::ApprovePlans, &proposal.herd(herd))?
                         .is_ok()
                 {
                     approved_by.push(name.clone());
@@ -343,7 +351,7 @@ impl Approvals {
         for (herd, text) in effects {
             if self
                 .auth
-                .decide(caller, Permission::ReadRuns, &herd)?
+                .decide(caller, Permission::ReadRuns, &proposal.herd(&herd))?
                 .is_ok()
             {
                 changes.push(api::ProposedChange { herd, text });
@@ -401,11 +409,9 @@ impl Approvals {
                 caller.name
             );
             for demand in &visible.demands {
-                match self
-                    .auth
-                    .decide(caller, Permission::ApprovePlans, &demand.herd)?
-                {
-                    Ok(_) => drop(readers.insert(demand.herd.clone(), None)),
+                let herd = proposal.herd(&demand.herd);
+                match self.auth.decide(caller, Permission::ApprovePlans, &herd)? {
+                    Ok(_) => drop(readers.insert(herd, None)),
                     Err(why) => reason = why.to_string(),
                 }
             }
@@ -422,7 +428,7 @@ impl Approvals {
                 let herds = visible
                     .demands
                     .into_iter()
-                    .map(|demand| (demand.herd, None))
+                    .map(|demand| (proposal.herd(&demand.herd), None))
                     .collect();
                 return Err(self
                     .auth
@@ -436,15 +442,13 @@ impl Approvals {
             }
 
             let before = proposal.approvers.len();
-            match undo {
-                true => proposal
-                    .approvers
-                    .retain(|(name, herd)| *name != caller.name || !readers.contains_key(herd)),
-                false => proposal.approvers.extend(
-                    readers
-                        .keys()
-                        .map(|herd| (caller.name.clone(), herd.clone())),
-                ),
+            for herd in readers.keys() {
+                let approval = (caller.name.clone(), herd.name().to_owned());
+                if undo {
+                    proposal.approvers.remove(&approval);
+                } else {
+                    proposal.approvers.insert(approval);
+                }
             }
             if proposal.approvers.len() == before {
                 return Ok(visible);

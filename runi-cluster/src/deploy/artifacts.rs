@@ -1,22 +1,28 @@
 //! The artifacts that the cluster can run.
 //!
-//! On upload, an artifact's signatures must satisfy the policy and its plans must match its
-//! sources. The cluster then countersigns it and trusts only that signature, so deployments survive
-//! removed accounts and expired keys.
+//! On upload, an artifact's signatures must satisfy the policy of an environment, and its plans must
+//! match its sources. The cluster then countersigns it, and runs trust only that signature. A policy
+//! is checked again for each deployment, so a revoked key also stops a rollback.
 
+use super::herds::herds_of;
+use super::policy::{self, policy_key, trust_in, trusted_key};
+use super::sandbox::Sandbox;
 use crate::auth::Auth;
-use crate::auth::audit::record;
+use crate::auth::audit::{AuditReaders, record};
+use crate::auth::caller::Caller;
 use crate::auth::vault::{self, Vault};
 use crate::store::table::{Nested, Plain, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::{DAY, blocking};
 use bytes::Bytes;
-use runi_api::v1 as api;
-use runi_lang::workspace::manifest::{self, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey};
+use runi_api::v1::{self as api, Policy};
+use runi_lang::workspace::Permission;
+use runi_lang::workspace::manifest::TrustSettings;
+use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
 use runi_sbom::{
-    Artifact, ArtifactReference, ArtifactSigner, Attestation, SigningKey, TrustPolicy,
-    Verification, check_plans, verify,
+    Artifact, ArtifactError, ArtifactReference, ArtifactSigner, Attestation, SigningKey,
+    Verification, verify, verify_with_detached,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,10 +40,13 @@ const PART: usize = 1 << 20;
 /// The daily upload quota per account, in chunks.
 const MAX_PARTS: usize = 1024;
 
+/// The maximum number of signatures that later uploads add to an artifact.
+const MAX_SIGNATURES: usize = 100;
+
 /// The name of the cluster's own key.
 const OWN_KEY: &str = "cluster";
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredArtifact {
     /// The BLAKE3 hash of the archive.
     pub blob: String,
@@ -50,42 +59,48 @@ pub(crate) struct StoredArtifact {
     /// The verification results, by check name.
     #[serde(default)]
     pub checks: BTreeMap<String, String>,
+    /// The signatures that a policy has accepted. The archive has only those of the first upload.
+    signatures: BTreeSet<String>,
+    /// The latest GitOps build for each environment, by its slug.
+    builds: BTreeMap<String, GitopsBuild>,
 }
 
-/// Writes an archive to a temporary directory, then opens and verifies it.
-fn open(archive: &[u8], trust: &TrustPolicy) -> Result<(Artifact, TempDir, Verification), Status> {
+/// The proof that the cluster has built an artifact from a branch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct GitopsBuild {
+    /// The ephemeral public key of the build slice.
+    key: String,
+    signatures: Vec<String>,
+}
+
+/// An archive that a caller or a GitOps build wants to store.
+pub(crate) struct Upload<'u> {
+    pub archive: Bytes,
+    pub environment: &'u str,
+    pub caller: &'u Caller,
+    /// For a GitOps build, the public key of the build slice.
+    pub builder: Option<String>,
+}
+
+/// Writes an archive to a temporary directory, and opens it without verifying it.
+fn unpack(archive: &[u8]) -> Result<(Artifact, TempDir), Status> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("artifact.tar");
     std::fs::write(&path, archive)?;
+
     let hidden = format!("{}/", directory.path().display());
-    let reject = |error: runi_sbom::ArtifactError| {
-        Status::invalid_argument(error.to_string().replace(&hidden, ""))
-    };
-    let artifact = Artifact::open(&ArtifactReference::newest(path)).map_err(reject)?;
-    let verification = verify(&artifact, trust);
-    if !verification.passed() {
-        let reasons: Vec<String> = verification
-            .failed()
-            .map(|check| format!("{}: {}", check.name, check.detail))
-            .collect();
-        return Err(Status::permission_denied(format!(
-            "artifact verification failed: {}",
-            reasons.join("; ")
-        )));
-    }
-    Ok((artifact, directory, verification))
+    let artifact = Artifact::open(&ArtifactReference::newest(path))
+        .map_err(|error| Status::invalid_argument(error.to_string().replace(&hidden, "")))?;
+    Ok((artifact, directory))
 }
 
-fn trust(keys: BTreeMap<String, TrustedKey>, policy: TrustSettings) -> TrustPolicy {
-    let today = runi_model::scalar::Date::from_unix(chrono::Utc::now().timestamp());
-    TrustPolicy {
-        workspace: None,
-        keys,
-        purpose: SignaturePurpose::Artifacts,
-        policy,
-        trusted_root: None,
-        today,
-    }
+/// The failed checks as one line. `None` if all have passed.
+fn failures(verification: &Verification) -> Option<String> {
+    let reasons: Vec<String> = verification
+        .failed()
+        .map(|check| format!("{}: {}", check.name, check.detail))
+        .collect();
+    (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
 /// Verifies, stores and opens artifacts.
@@ -94,6 +109,7 @@ pub(crate) struct ArtifactStore {
     pub(super) barn: Barn,
     vault: Arc<Vault>,
     auth: Auth,
+    pub sandbox: Sandbox,
     /// Creates the SQL engine that type-checks scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
 }
@@ -109,6 +125,7 @@ impl ArtifactStore {
             barn,
             vault,
             auth,
+            sandbox: Sandbox::default(),
             engine,
         }
     }
@@ -126,51 +143,131 @@ impl ArtifactStore {
         ))
     }
 
-    /// Stores an artifact if its signatures satisfy the policy. For a GitOps build, `builder` is
-    /// the public key of the build slice.
-    pub(crate) async fn store(
-        &self,
-        archive: Bytes,
-        by: &str,
-        builder: Option<String>,
-    ) -> Result<api::Artifact, Status> {
-        let mut settings = manifest::read(manifest::FILE, &self.auth.policy_text()?).manifest;
-        let is_own_build = builder.is_some();
-        settings.keys.extend(builder.map(|public| {
-            (
-                "a build of the cluster".to_owned(),
-                TrustedKey::new(KeyOwner::Key { public }),
-            )
-        }));
-        let (artifact, directory, verification) =
-            blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
-
+    /// Stores an artifact if the caller may deploy its workspace, and its signatures satisfy the
+    /// environment's policy. Nothing is compiled before both are established.
+    pub(crate) async fn store(&self, upload: Upload<'_>) -> Result<api::Artifact, Status> {
+        let Upload {
+            archive,
+            environment,
+            caller,
+            builder,
+        } = upload;
+        let unpacked = archive.clone();
+        let (artifact, _directory) = blocking(move || unpack(&unpacked)).await?;
         let response = api::Artifact {
             digest: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
             version: artifact.version().unwrap_or_default().to_owned(),
         };
-        let key = ARTIFACTS.key(&response.digest);
-        let checks = verification
-            .checks
-            .into_iter()
-            .map(|check| (check.name.to_owned(), format!("{:.500}", check.detail)))
-            .collect();
+        let readers = self.authorize(caller, &response, environment).await?;
 
-        // Every plan uploads the artifact again. It was already checked the first time.
-        if let Some(stored) = self.find(&response.digest)? {
-            // Evidence exports show these checks, so prefer the cluster's own results to an
-            // uploader's claims.
-            if is_own_build {
-                self.barn
-                    .commit(
-                        Transaction::default()
-                            .try_put(&key, &StoredArtifact { checks, ..stored })?,
-                    )
-                    .await?;
+        let policy = policy_key(environment).value(&self.barn)?;
+        let trust = match &policy {
+            Some(policy) => policy::trust(policy, builder.as_deref()),
+            None => policy::default_trust(&self.auth.signing_keys()?, builder.as_deref()),
+        };
+        let (artifact, verification, signatures) = blocking(move || {
+            let (verification, signatures) = (
+                verify(&artifact, &trust),
+                artifact.trusted_signatures(&trust),
+            );
+            Ok((artifact, verification, signatures))
+        })
+        .await?;
+        if let Some(reasons) = failures(&verification) {
+            let action = format!("upload {} for `{environment}`", response.digest);
+            let reason = policy::rejection(environment, policy.as_ref(), &reasons);
+            let denied = self.auth.deny_for(readers, &caller.name, &action, reason);
+            return Err(denied.await);
+        }
+
+        let key = ARTIFACTS.key(&response.digest);
+        let (known, revision) = key.get(&self.barn)?.unzip();
+        let mut stored = match known.clone() {
+            Some(known) => known,
+            None => self.accept(artifact, &archive, &caller.name).await?,
+        };
+
+        // Evidence exports show these checks, so prefer the cluster's own results to an uploader's
+        // claims.
+        if known.is_none() || builder.is_some() {
+            let checks = verification.checks.into_iter();
+            stored.checks = checks
+                .map(|check| (check.name.to_owned(), format!("{:.500}", check.detail)))
+                .collect();
+        }
+        match builder {
+            Some(key) => {
+                let build = GitopsBuild { key, signatures };
+                stored.builds.insert(slug(environment), build);
             }
+            None if policy.is_some() => stored.signatures.extend(signatures),
+            None => {}
+        }
+        if stored.signatures.len() > MAX_SIGNATURES {
+            return Err(Status::resource_exhausted(format!(
+                "the artifact has more than {MAX_SIGNATURES} signatures; publish a new version"
+            )));
+        }
+        if known.as_ref() == Some(&stored) {
             return Ok(response);
         }
+
+        let mut transaction = Transaction::default()
+            .require(&key, revision.unwrap_or(0))
+            .try_put(&key, &stored)?;
+        if known.is_none() {
+            let action = format!("uploaded {} of `{}`", response.digest, response.workspace);
+            transaction = record(transaction, &caller.name, action)?;
+        }
+        if !self.barn.commit(transaction).await?.committed {
+            // Clients retry this code, and the next attempt finds the stored artifact.
+            return Err(runi_api::leader_unavailable(
+                "the artifact was uploaded concurrently; try again",
+            ));
+        }
+        Ok(response)
+    }
+
+    /// Requires a role in the artifact's workspace, and returns the herds that audit the upload.
+    async fn authorize(
+        &self,
+        caller: &Caller,
+        artifact: &api::Artifact,
+        environment: &str,
+    ) -> Result<AuditReaders, Status> {
+        let workspace = &artifact.workspace;
+        let herds = herds_of(&self.barn, workspace, environment)?;
+        let access = self.auth.access(caller)?;
+        let is_member = herds
+            .iter()
+            .any(|id| access.allows(Permission::ReadRuns, id));
+        if is_member || caller.has_all_roles {
+            return Ok(herds.into_iter().map(|id| (id, None)).collect());
+        }
+
+        let action = format!("upload an artifact of `{workspace}` for `{environment}`");
+        let reason = format!(
+            "`{}` has no role in a herd of the workspace `{workspace}` in `{environment}`; only \
+             administrators can deploy a workspace to an environment for the first time",
+            caller.name
+        );
+        Err(self.auth.deny(&caller.name, &action, reason).await)
+    }
+
+    /// Recompiles a verified artifact, countersigns it, and stores its archive.
+    async fn accept(
+        &self,
+        artifact: Artifact,
+        archive: &[u8],
+        by: &str,
+    ) -> Result<StoredArtifact, Status> {
+        if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
+            return Err(Status::resource_exhausted(
+                "this account has reached the upload limit of 1 GB per day",
+            ));
+        }
+        self.sandbox.check_plans(archive).await?;
 
         let changed = if artifact.has_uncommitted_files() {
             " with uncommitted files"
@@ -182,45 +279,51 @@ impl ArtifactStore {
             .map(|revision| format!("{revision:.64}{changed}"))
             .unwrap_or_default();
 
-        let own_key = self.own_key()?;
-        let accepted_by = by.to_owned();
-        let engine = self.engine;
-        let accept = move || {
-            let _directory = directory;
-            let reject =
-                |error: runi_sbom::ArtifactError| Status::invalid_argument(error.to_string());
-            check_plans(&artifact, &engine)
-                .map_err(|error| Status::invalid_argument(error.to_string()))?;
-            artifact
-                .attach(
-                    &Attestation::accepted(&artifact, &accepted_by),
-                    &ArtifactSigner::Key(own_key),
-                )
-                .map_err(reject)?;
+        let signer = ArtifactSigner::Key(self.own_key()?);
+        let statement = Attestation::accepted(&artifact, by);
+        let archive = blocking(move || {
+            let reject = |error: ArtifactError| Status::invalid_argument(error.to_string());
+            artifact.attach(&statement, &signer).map_err(reject)?;
             artifact.pack().map_err(reject)
-        };
-        let archive = blocking(accept).await?;
-
-        if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
-            return Err(Status::resource_exhausted(
-                "this account has reached the upload limit of 1 GB per day",
-            ));
-        }
+        })
+        .await?;
 
         let (blob, parts) = self.write_blob(&archive).await?;
-
-        let stored = StoredArtifact {
+        Ok(StoredArtifact {
             blob,
             parts,
             uploaded: SystemTime::now(),
             by: by.to_owned(),
             commit,
-            checks,
-        };
-        let action = format!("uploaded {} of `{}`", response.digest, response.workspace);
-        let transaction = record(Transaction::default().try_put(&key, &stored)?, by, action)?;
-        self.barn.commit(transaction).await?;
-        Ok(response)
+            checks: BTreeMap::new(),
+            signatures: BTreeSet::new(),
+            builds: BTreeMap::new(),
+        })
+    }
+
+    /// Explains why a policy rejects a stored artifact today, if it does.
+    pub(crate) async fn violation(
+        &self,
+        digest: &str,
+        policy: &Policy,
+    ) -> Result<Option<String>, Status> {
+        let (stored, archive) = self
+            .find(digest)?
+            .zip(self.archive(digest)?)
+            .ok_or_else(|| missing(digest))?;
+        let policy = policy.clone();
+
+        blocking(move || {
+            let (artifact, _directory) = unpack(&archive)?;
+            let build = stored.builds.get(&policy.environment);
+            let trust = policy::trust(&policy, build.map(|build| build.key.as_str()));
+            let of_build = build.iter().flat_map(|build| &build.signatures);
+            let detached = stored.signatures.iter().chain(of_build);
+
+            let reasons = failures(&verify_with_detached(&artifact, &trust, detached));
+            Ok(reasons.map(|it| policy::rejection(&policy.environment, Some(&policy), &it)))
+        })
+        .await
     }
 
     /// Stores an archive in chunks. Returns its hash and the number of chunks.
@@ -277,22 +380,28 @@ impl ArtifactStore {
 
     /// Opens an artifact that the cluster has accepted.
     pub(crate) async fn open(&self, digest: &str) -> Result<(Artifact, TempDir), Status> {
-        let archive = self.archive(digest)?;
-        let archive = archive
-            .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
-        let owner = KeyOwner::Key {
-            public: self.own_key()?.public().to_base64(),
-        };
-        let policy = TrustSettings {
+        let archive = self.archive(digest)?.ok_or_else(|| missing(digest))?;
+        let own_key = trusted_key(&self.own_key()?.public().to_base64());
+        let settings = TrustSettings {
             require: BTreeSet::new(),
             allow_uncommitted: true,
             ..TrustSettings::default()
         };
-        let keys = BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]);
+        let trust = trust_in(BTreeMap::from([(OWN_KEY.to_owned(), own_key)]), settings);
+
         blocking(move || {
-            open(&archive, &trust(keys, policy))
-                .map(|(artifact, directory, _)| (artifact, directory))
+            let (artifact, directory) = unpack(&archive)?;
+            match failures(&verify(&artifact, &trust)) {
+                Some(reasons) => Err(Status::permission_denied(format!(
+                    "artifact verification failed: {reasons}"
+                ))),
+                None => Ok((artifact, directory)),
+            }
         })
         .await
     }
+}
+
+fn missing(digest: &str) -> Status {
+    Status::not_found(format!("the cluster has no artifact `{digest}`"))
 }

@@ -2,7 +2,7 @@
 //! workspace.
 
 use crate::auth::secrets::secret_scope;
-use crate::store::keys::EnvironmentId;
+use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::table::{Key, Nested, Table};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Executor, Plan, Resources, Run, StepLimits};
@@ -41,6 +41,8 @@ pub(crate) struct Deployment {
     version: DocumentVersion<1>,
     /// The artifact's digest.
     pub artifact: String,
+    /// The version of the workspace in the artifact, if it has one.
+    pub artifact_version: Option<String>,
     pub workspace: String,
     pub environment: String,
     /// The directory or address for all outputs of the environment.
@@ -259,6 +261,7 @@ impl DeclaredState {
         let deployment = Deployment {
             version: DocumentVersion,
             artifact: artifact.digest().to_string(),
+            artifact_version: artifact.version().map(str::to_owned),
             workspace: artifact.name().to_owned(),
             environment: environment.to_owned(),
             outputs: manifest
@@ -295,6 +298,17 @@ impl DeclaredState {
 }
 
 impl Deployment {
+    /// The herd with this name in the deployment's environment.
+    pub(crate) fn herd(&self, name: &str) -> HerdId {
+        HerdId::new(name, &self.environment)
+    }
+
+    /// The herds that have scenarios.
+    pub(crate) fn herds(&self) -> BTreeSet<HerdId> {
+        let names = self.scenarios.values().map(|deployed| &deployed.herd);
+        names.map(|name| self.herd(name)).collect()
+    }
+
     /// The time zone of a scenario's days or months.
     pub(crate) fn zone(&self, scenario: &str) -> Zone {
         self.scenarios
@@ -735,6 +749,7 @@ mod tests {
         Deployment {
             version: DocumentVersion,
             artifact: "sha256:0".to_owned(),
+            artifact_version: None,
             workspace: "shop".to_owned(),
             environment: "dev".to_owned(),
             outputs: None,

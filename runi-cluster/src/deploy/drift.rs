@@ -3,15 +3,13 @@
 //! `runi apply` only starts the runs of a new version. Until one of them has succeeded, the outputs
 //! are those of an earlier version, or missing.
 
-use super::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
-use crate::auth::rbac::{HERDS, StoredHerd};
+use super::deployment::Deployment;
 use crate::store::keys::{EnvironmentId, ScenarioId};
 use crate::store::runs::{active_runs, has_ended, latest_key};
 use crate::store::table::{Key, Nested, Plain, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::Run;
-use runi_lang::workspace::herd::Herd;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 const UNPROVEN: Table<Nested<EnvironmentId, str>, String, Plain> = Table::new("unproven/");
 const PAUSED_STREAMS: Table<ScenarioId, String, Plain> = Table::new("paused/");
@@ -127,53 +125,6 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
         }
     }
     Ok(drifted)
-}
-
-/// The tombstone of a removed herd. It reserves the name, so that no other workspace inherits its
-/// secrets and logs.
-pub(crate) fn retired(workspace: &str, name: &str) -> StoredHerd {
-    StoredHerd {
-        workspace: workspace.to_owned(),
-        herd: Herd {
-            name: name.to_owned(),
-            ..Herd::default()
-        },
-    }
-}
-
-/// The herds that a workspace no longer declares, with their revisions. A herd stays while another
-/// environment has scenarios in it.
-pub(crate) fn undeclared_herds(
-    barn: &Barn,
-    declared: &DeclaredState,
-) -> Result<BTreeMap<String, u64>, BarnError> {
-    let desired = &declared.deployment;
-    let mut undeclared = BTreeMap::new();
-    for entry in HERDS.rows(barn)? {
-        let stored: StoredHerd = entry.decode()?;
-        let name = &stored.herd.name;
-        if stored.workspace == desired.workspace
-            && !declared.herds.contains_key(name)
-            && stored != retired(&stored.workspace, name)
-        {
-            undeclared.insert(stored.herd.name, entry.revision);
-        }
-    }
-
-    if !undeclared.is_empty() {
-        for other in DEPLOYMENTS.values(barn)? {
-            if other.workspace == desired.workspace && other.environment != desired.environment {
-                undeclared.retain(|name, _| {
-                    other
-                        .scenarios
-                        .values()
-                        .all(|deployed| deployed.herd != *name)
-                });
-            }
-        }
-    }
-
-    Ok(undeclared)
 }
 
 pub(crate) fn stream_paused_by(

@@ -6,4 +6,7 @@ pub(crate) mod artifacts;
 pub(crate) mod deployment;
 pub(crate) mod drift;
 pub(crate) mod git;
+pub(crate) mod herds;
 pub(crate) mod overrides;
+pub(crate) mod policy;
+pub(crate) mod sandbox;

@@ -1,9 +1,10 @@
 //! Sends failure alerts on behalf of runs that were killed or never started.
 
 use super::run_manager::RunManager;
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herd;
 use crate::deploy::deployment::{FailureWebhooks, deployment_key};
 use crate::store::BarnError;
+use crate::store::keys::HerdId;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
 use runi_lang::workspace::herd::NetworkPolicy;
@@ -41,8 +42,8 @@ impl RunManager {
         };
 
         // Apply the herd's network policy, to prevent server-side request forgery.
-        let network = find_herd(&self.barn, &run.herd)?
-            .map(|stored| stored.herd.isolation.network)
+        let network = find_herd(&self.barn, &HerdId::of(run))?
+            .map(|herd| herd.isolation.network)
             .unwrap_or_default();
         addresses.retain(|address| allows(&network, address));
 

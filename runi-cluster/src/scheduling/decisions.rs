@@ -163,7 +163,7 @@ mod tests {
             ..AgentNode::default()
         };
         let nodes: Vec<AgentNode> = (0..agents).map(node).collect();
-        let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
+        let mut load = ClusterLoad::new(&nodes, [], [].iter());
         let mut round = RoundRecorder::new(load.clone());
         let mut outcomes = Vec::new();
         for run in 0..30 {

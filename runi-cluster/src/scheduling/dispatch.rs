@@ -6,6 +6,7 @@ use super::runs::{add_event, change, decided_in, mark_lost};
 use crate::auth::audit::{only, record_for};
 use crate::auth::secrets::SecretError;
 use crate::membership::registry::{NODES, NodeRecord};
+use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, agents_of, put_run};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::run::State;
@@ -172,7 +173,7 @@ fn audit_secret_access<'s>(
     if !run.executors.is_empty() {
         action = format!("{action}, {}", run.reason);
     }
-    record_for(only(&run.herd), transaction, &run.agent, action)
+    record_for(only(&HerdId::of(run)), transaction, &run.agent, action)
 }
 
 /// Sends the start order of a run that is already stored as running.

@@ -3,6 +3,7 @@
 use super::placement::{AgentNode, ClusterLoad, PlacementRequest};
 use crate::deploy::deployment::{DeployedScenario, Deployment, deployment_key, set_limits};
 use crate::deploy::overrides;
+use crate::store::keys::HerdId;
 use crate::store::keys::ScenarioId;
 use crate::store::{Barn, BarnError};
 use runi_api::v1::run::State;
@@ -29,6 +30,7 @@ pub(crate) fn fit(
             .flatten();
         let mut like = Run {
             herd: run.herd.clone(),
+            environment: run.environment.clone(),
             ..Run::default()
         };
         set_limits(
@@ -36,7 +38,8 @@ pub(crate) fn fit(
             &DeployedScenario::merged_for_job([limited.as_ref().unwrap_or(deployed)].into_iter())?,
             herd,
         );
-        let fits = ClusterLoad::new(nodes, herd.into_iter(), std::iter::empty())
+        let id = HerdId::of(&like);
+        let fits = ClusterLoad::new(nodes, herd.map(|herd| (&id, herd)), std::iter::empty())
             .place(&PlacementRequest::for_run(&like), nodes)
             .is_ok();
         Some((fits, like.limits?))
@@ -77,7 +80,7 @@ impl ErasureHolds {
     pub(crate) fn load(
         barn: &Barn,
         queue: &[(Run, u64)],
-        herds: &BTreeMap<String, Herd>,
+        herds: &BTreeMap<HerdId, Herd>,
         nodes: &[AgentNode],
     ) -> Result<Self, BarnError> {
         let mut holds = BTreeMap::new();
@@ -119,7 +122,7 @@ impl ErasureHolds {
                         barn,
                         &mut run.clone(),
                         &deployment,
-                        herds.get(&run.herd),
+                        herds.get(&HerdId::of(run)),
                         nodes,
                     )?;
 

@@ -9,8 +9,9 @@ use super::placement::{AgentNode, ClusterLoad, ResourceAmount, runs_on};
 use super::round::is_lost;
 use super::runs::add_event;
 use crate::auth::audit::{only, record_for};
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herd;
 use crate::deploy::deployment::deployment_key;
+use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, agents_of, put_run, reserved};
 use crate::store::{BarnError, Transaction};
 use runi_api::v1::run::State;
@@ -75,8 +76,8 @@ pub(crate) fn send_orders(controller: &Controller, queue: &[(Run, u64)]) -> Resu
 }
 
 fn executor_order(controller: &Controller, run: &Run) -> Result<Start, BarnError> {
-    let herd = find_herd(&controller.barn, &run.herd)?;
-    let network = herd.map(|stored| stored.herd.isolation.network);
+    let herd = find_herd(&controller.barn, &HerdId::of(run))?;
+    let network = herd.map(|herd| herd.isolation.network);
     let deployment = deployment_key(&run.workspace, &run.environment).value(&controller.barn)?;
     let outputs = deployment.and_then(|deployment| deployment.outputs);
 
@@ -136,7 +137,12 @@ async fn save_moved(controller: &Controller, run: &Run, revision: u64) -> Result
         run.id, run.scenario, run.reason
     );
     let unchanged = Transaction::default().require(RUNS.key(&run.id), revision);
-    let transaction = record_for(only(&run.herd), put_run(unchanged, run), &run.agent, action)?;
+    let transaction = record_for(
+        only(&HerdId::of(run)),
+        put_run(unchanged, run),
+        &run.agent,
+        action,
+    )?;
 
     let work = WorkSummary::default();
     let committed = controller.runs.commit_run(transaction, run, work).await;

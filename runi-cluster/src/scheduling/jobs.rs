@@ -8,6 +8,7 @@ use crate::auth::audit::{only, record_as};
 use crate::auth::vault::SecretLabel;
 use crate::catalog::metadata;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
+use crate::store::keys::HerdId;
 use crate::store::keys::HerdPath;
 use crate::store::runs::{JOB_PAYLOADS, job_request_key};
 use crate::store::table::{Key, Nested, Plain, Protobuf, Table};
@@ -36,9 +37,9 @@ fn output_key(run: &Run) -> Key<Vec<u8>, Plain> {
 }
 
 /// The associated data for a job payload. Version 0 cannot collide with a secret.
-fn label<'a>(run: &'a Run, key: &'a str) -> SecretLabel<'a> {
+fn label<'a>(herd: &'a HerdId, key: &'a str) -> SecretLabel<'a> {
     SecretLabel {
-        herd: &run.herd,
+        herd,
         name: key,
         version: 0,
     }
@@ -115,12 +116,12 @@ impl RunManager {
         let key = job_request_key(run);
         let [verb, _] = verbs(run.job());
         let sealed = self.vault.seal(
-            label(run, &key.to_string()),
+            label(&HerdId::of(run), &key.to_string()),
             &Zeroizing::new(request.encode_to_vec()),
         )?;
         record_as(
             audit_category(run.job()),
-            only(&run.herd),
+            only(&HerdId::of(run)),
             transaction.put(&key, &sealed),
             &run.started_by,
             format!("{verb}{}", audit_description(run)),
@@ -195,10 +196,12 @@ impl RunManager {
         key: &str,
         sealed: &[u8],
     ) -> Result<T, BarnError> {
-        Ok(
-            T::decode(self.vault.open_sealed(label(run, key), sealed)?.as_slice())
-                .map_err(io::Error::other)?,
+        Ok(T::decode(
+            self.vault
+                .open_sealed(label(&HerdId::of(run), key), sealed)?
+                .as_slice(),
         )
+        .map_err(io::Error::other)?)
     }
 
     /// Adds a job's output, catalog updates and audit record to the transaction that ends it.
@@ -210,9 +213,10 @@ impl RunManager {
     ) -> Result<Transaction, BarnError> {
         if let Some(output) = output {
             let key = output_key(run);
-            let sealed = self
-                .vault
-                .seal(label(run, &key.to_string()), &output.encode_to_vec())?;
+            let sealed = self.vault.seal(
+                label(&HerdId::of(run), &key.to_string()),
+                &output.encode_to_vec(),
+            )?;
             transaction = transaction.put(&key, &sealed).grant(
                 &run.id,
                 SystemTime::now() + OUTPUT_TIME,
@@ -246,7 +250,7 @@ impl RunManager {
         };
         record_as(
             audit_category(run.job()),
-            only(&run.herd),
+            only(&HerdId::of(run)),
             transaction,
             who,
             format!("{verb}{}{failure}: {}", audit_description(run), run.reason),

@@ -12,11 +12,11 @@ use super::runs::{add_event, change, decided_in, mark_lost};
 use super::schedules::DeploymentCache;
 use super::streams::{self, StreamSupervision};
 use super::{backfill, executors, jobs};
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herds;
 use crate::catalog::budgets::{self, budgets};
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
-use crate::store::keys::{EnvironmentId, ScenarioId};
+use crate::store::keys::{EnvironmentId, HerdId, ScenarioId};
 use crate::store::runs::{RUNS, active_runs};
 use crate::store::{Barn, BarnError};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -99,8 +99,8 @@ enum Admission {
 struct SchedulingRound<'c> {
     controller: &'c Controller,
     is_new_leader: bool,
-    herds: BTreeMap<String, Herd>,
-    budgets: BTreeMap<String, Budget>,
+    herds: BTreeMap<HerdId, Herd>,
+    budgets: BTreeMap<HerdId, Budget>,
     nodes: Arc<[AgentNode]>,
     holds: ErasureHolds,
     streams: StreamSupervision,
@@ -114,7 +114,7 @@ struct SchedulingRound<'c> {
     /// The ids of the scenarios that are running or about to start.
     active: BTreeSet<ScenarioId>,
     /// The first run of each herd that waits for capacity.
-    first_waiting: BTreeMap<String, Run>,
+    first_waiting: BTreeMap<HerdId, Run>,
     /// Every admitted request, for the autoscaler.
     admitted: Vec<PlacementRequest>,
     assignments: Vec<RunAssignment>,
@@ -138,15 +138,12 @@ impl<'c> SchedulingRound<'c> {
         let runs = || queue.iter().map(|(run, _)| run);
         let running = || runs().filter(|run| run.state() == State::Running);
 
-        let mut herds = BTreeMap::new();
-        for name in runs().map(|run| &run.herd).collect::<BTreeSet<_>>() {
-            herds.extend(find_herd(barn, name)?.map(|stored| (name.clone(), stored.herd)));
-        }
-        let budgets = budgets(barn, herds.values())?;
+        let herds = find_herds(barn, runs().map(HerdId::of))?;
+        let budgets = budgets(barn, &herds)?;
 
         let drained = membership.drained()?;
         let nodes = agents.nodes(&drained, &membership.full_nodes()?);
-        let load = ClusterLoad::new(&nodes, herds.values(), running());
+        let load = ClusterLoad::new(&nodes, &herds, running());
         let holds = ErasureHolds::load(barn, queue, &herds, &nodes)?;
         let streams =
             StreamSupervision::evaluate(barn, &drained, cache, queue, &herds, &budgets, &holds)?;
@@ -271,13 +268,16 @@ impl<'c> SchedulingRound<'c> {
 
         // Erasures have legal deadlines, so budgets do not apply to them.
         if !run.job().is_for_herd()
-            && let Some(reason) = self.budgets.get(&run.herd).and_then(budgets::stop_reason)
+            && let Some(reason) = self
+                .budgets
+                .get(&HerdId::of(run))
+                .and_then(budgets::stop_reason)
         {
             return Ok(Admission::Blocked(reason));
         }
 
         // Small runs must not starve a large run with a higher priority.
-        if let Some(first) = self.first_waiting.get(&run.herd)
+        if let Some(first) = self.first_waiting.get(&HerdId::of(run))
             && rank(first) > rank(run)
         {
             let reason = format!(
@@ -302,7 +302,7 @@ impl<'c> SchedulingRound<'c> {
         let nodes = Arc::clone(&self.nodes);
 
         // Quotas and overrides may have changed since the run was created.
-        let herd = self.herds.get(&run.herd);
+        let herd = self.herds.get(&HerdId::of(&run));
         overrides::prepare(barn, &mut run, deployed, herd)?;
         if run.job().is_for_herd() {
             erasures::fit(barn, &mut run, deployment, herd, &nodes)?;
@@ -334,7 +334,7 @@ impl<'c> SchedulingRound<'c> {
                 .streams
                 .capacity_hint(&run.herd, self.load.is_within_quotas(&request));
             self.first_waiting
-                .entry(run.herd.clone())
+                .entry(HerdId::of(&run))
                 .or_insert_with(|| run.clone());
         }
 
@@ -361,7 +361,11 @@ impl<'c> SchedulingRound<'c> {
         deployed: &DeployedScenario,
     ) -> Result<(), BarnError> {
         let barn = &self.controller.barn;
-        if let Some(warning) = self.budgets.get(&run.herd).and_then(budgets::warning) {
+        if let Some(warning) = self
+            .budgets
+            .get(&HerdId::of(&run))
+            .and_then(budgets::warning)
+        {
             add_event(&mut run, warning);
         }
 
@@ -377,7 +381,7 @@ impl<'c> SchedulingRound<'c> {
         if !run.job().is_preview() {
             self.active.insert(ScenarioId::of(&run));
         }
-        let herd = self.herds.get(&run.herd);
+        let herd = self.herds.get(&HerdId::of(&run));
         self.assignments.push(RunAssignment {
             revision,
             round: self.record.id.clone(),

@@ -14,6 +14,7 @@ use crate::catalog::budgets;
 use crate::deploy::deployment::{DeployedScenario, Deployment, deployment_key};
 use crate::deploy::drift::{self, paused_key, stream_paused_by};
 use crate::deploy::overrides;
+use crate::store::keys::HerdId;
 use crate::store::keys::{ScenarioId, UsageId};
 use crate::store::runs::{RUNS, has_ended, latest_key, latest_run, put_run, reserved};
 use crate::store::{Barn, BarnError, Transaction};
@@ -215,8 +216,8 @@ impl StreamSupervision {
         drained: &BTreeSet<String>,
         deployments: &DeploymentCache,
         queue: &[(Run, u64)],
-        herds: &BTreeMap<String, Herd>,
-        budgets: &BTreeMap<String, Budget>,
+        herds: &BTreeMap<HerdId, Herd>,
+        budgets: &BTreeMap<HerdId, Budget>,
         holds: &ErasureHolds,
     ) -> Result<Self, BarnError> {
         let runs = || {
@@ -267,7 +268,7 @@ impl StreamSupervision {
                     Some("an erasure is pending".to_owned())
                 }
                 _ if budgets
-                    .get(&run.herd)
+                    .get(&HerdId::of(run))
                     .and_then(budgets::stop_reason)
                     .is_some() =>
                 {
@@ -281,7 +282,7 @@ impl StreamSupervision {
                     };
                     (next.workspace, next.environment) =
                         (run.workspace.clone(), run.environment.clone());
-                    overrides::prepare(barn, &mut next, &deployed, herds.get(&run.herd))?;
+                    overrides::prepare(barn, &mut next, &deployed, herds.get(&HerdId::of(run)))?;
                     (next.overrides != run.overrides || next.limits != run.limits)
                         .then(|| "its overrides or limits have changed".to_owned())
                 }

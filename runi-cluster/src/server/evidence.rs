@@ -1,10 +1,12 @@
 //! Collects compliance evidence as tables for auditors. Each table lists its limitations.
 
 use super::cluster::Cluster;
-use crate::auth::rbac::{HERDS, StoredHerd};
+use crate::auth::herds::{Grant, HERDS};
+use crate::auth::rbac::AccessSnapshot;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, FetchedCommit, release_table};
 use crate::scheduling::gc::{KEPT_RELEASES, KEPT_RUNS};
 use crate::store::BarnError;
+use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, has_ended};
 use crate::store::table::TableRow;
 use crate::util::{blocking, now};
@@ -12,10 +14,11 @@ use prost_types::Timestamp;
 use runi_api::v1::audit_record::Category;
 use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow};
 use runi_lang::privacy::{FieldExposure, FieldOutput, PrivacyReport};
+use runi_lang::workspace::{Herd, Permission};
 use runi_model::record::RunRecord;
 use runi_model::scalar::Date;
 use runi_sbom::CompiledArtifact;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::SystemTime;
 use tonic::Status;
@@ -31,12 +34,17 @@ pub(crate) struct EvidenceQuery {
     pub period: Range<SystemTime>,
     /// `None` for the whole cluster.
     pub herd: Option<String>,
+    /// Limits the export to the environments that the caller may audit.
+    pub access: AccessSnapshot,
     pub personal_data: bool,
 }
 
 impl EvidenceQuery {
-    fn covers(&self, herd: &str) -> bool {
-        self.herd.as_ref().is_none_or(|wanted| wanted == herd)
+    fn covers(&self, herd: &HerdId) -> bool {
+        self.herd
+            .as_ref()
+            .is_none_or(|wanted| wanted == herd.name())
+            && self.access.allows(Permission::ReadAudit, herd)
     }
 }
 
@@ -77,6 +85,51 @@ fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
         .join(", ")
 }
 
+/// The roles of each herd in each environment, and the approvals that it requires.
+fn herd_exhibits(cluster: &Cluster, query: &EvidenceQuery) -> Result<[Exhibit; 2], BarnError> {
+    let columns = ["herd", "environment", "role", "members", "permissions"];
+    let mut roles = exhibit("roles", "Roles", &columns, ONLY_NOW);
+    roles
+        .gaps
+        .push("Administrators have all permissions without a role.".to_owned());
+    let columns = ["herd", "environment", "workspace", "approvals"];
+    let mut rules = exhibit("rules", "Approvals that herds require", &columns, ONLY_NOW);
+
+    for record in HERDS.values(&cluster.barn)? {
+        for (environment, deployed) in &record.environments {
+            let declared = deployed.declared.as_ref();
+            let is_covered = |herd: &&Herd| query.covers(&HerdId::new(&herd.name, environment));
+            let Some(herd) = declared.filter(is_covered) else {
+                continue;
+            };
+
+            let approvals = herd.approvals.to_string();
+            add(
+                &mut rules,
+                &[&herd.name, environment, &record.workspace, &approvals],
+            );
+            for (name, role) in &herd.roles {
+                if role.applies_in(environment) {
+                    let (members, can) = (joined(&role.members), joined(&role.can));
+                    add(&mut roles, &[&herd.name, environment, name, &members, &can]);
+                }
+            }
+
+            let withheld = deployed.withheld(environment);
+            let grantees: BTreeSet<String> = withheld.iter().map(Grant::grantee).collect();
+            if !grantees.is_empty() {
+                roles.gaps.push(format!(
+                    "`{}` in `{environment}` declares access for {} that was revoked earlier, and \
+                     has no effect.",
+                    herd.name,
+                    joined(grantees)
+                ));
+            }
+        }
+    }
+    Ok([roles, rules])
+}
+
 pub(crate) async fn gather_evidence(
     cluster: &Cluster,
     query: EvidenceQuery,
@@ -84,11 +137,7 @@ pub(crate) async fn gather_evidence(
 ) -> Result<Evidence, Status> {
     let mut deployments = DEPLOYMENTS.values(&cluster.barn)?;
     deployments.retain(|deployment| {
-        query.herd.is_none()
-            || deployment
-                .scenarios
-                .values()
-                .any(|one| query.covers(&one.herd))
+        query.herd.is_none() || deployment.herds().iter().any(|herd| query.covers(herd))
     });
     let personal = if query.personal_data {
         Some(personal_data(cluster, &query, &deployments).await?)
@@ -99,10 +148,11 @@ pub(crate) async fn gather_evidence(
     let (cluster, collected_by) = (cluster.clone(), by.to_owned());
     // Verifying the whole audit log is slow.
     let collect = move || -> Result<Evidence, BarnError> {
-        let report =
-            cluster
-                .auth
-                .audit_report(query.herd.as_deref(), MAX_RECORDS, Some(&query.period))?;
+        let covers: &dyn Fn(&HerdId) -> bool = &|herd| query.covers(herd);
+        let herds = query.herd.is_some().then_some(covers);
+        let report = cluster
+            .auth
+            .audit_report(herds, MAX_RECORDS, Some(&query.period))?;
 
         let mut exhibits = Vec::from(access_exhibits(&cluster, &query)?);
         exhibits.extend(release_exhibits(&cluster, &query, &deployments)?);
@@ -155,37 +205,7 @@ fn access_exhibits(cluster: &Cluster, query: &EvidenceQuery) -> Result<[Exhibit;
         }
     }
 
-    let mut roles = exhibit(
-        "roles",
-        "Roles",
-        &["herd", "role", "members", "permissions"],
-        ONLY_NOW,
-    );
-    roles
-        .gaps
-        .push("Administrators have all permissions without a role.".to_owned());
-
-    let mut rules = exhibit(
-        "rules",
-        "Approvals that herds require",
-        &["herd", "workspace", "approvals"],
-        ONLY_NOW,
-    );
-    for StoredHerd { workspace, herd } in HERDS.values(&cluster.barn)? {
-        if query.covers(&herd.name) {
-            add(
-                &mut rules,
-                &[&herd.name, &workspace, &herd.approvals.to_string()],
-            );
-            herd.roles.iter().for_each(|(name, role)| {
-                add(
-                    &mut roles,
-                    &[&herd.name, name, &joined(&role.members), &joined(&role.can)],
-                )
-            });
-        }
-    }
-
+    let [roles, rules] = herd_exhibits(cluster, query)?;
     Ok([accounts, roles, rules])
 }
 
@@ -266,7 +286,7 @@ fn release_exhibits(
             let approvers = release
                 .approved_by
                 .iter()
-                .filter(|(herd, _)| query.covers(herd));
+                .filter(|(herd, _)| query.covers(&HerdId::new(herd, environment)));
             let approvers = joined(
                 approvers.map(|(herd, names)| format!("{} for {herd}", names.join(" and "))),
             );
@@ -355,7 +375,7 @@ fn quality_exhibit(cluster: &Cluster, query: &EvidenceQuery) -> Result<Exhibit, 
         if !has_ended(&run)
             || run.attempt == 0
             || run.job().is_some()
-            || !query.covers(&run.herd)
+            || !query.covers(&HerdId::of(&run))
             || !ended.is_some_and(|ended| query.period.contains(&ended))
         {
             continue;
@@ -472,7 +492,7 @@ async fn personal_data(
             for scenario in field.scenarios.iter().filter(|name| {
                 scenarios
                     .get(*name)
-                    .is_some_and(|one| query.covers(&one.herd))
+                    .is_some_and(|one| query.covers(&deployment.herd(&one.herd)))
             }) {
                 let outputs = field
                     .outputs

@@ -6,15 +6,16 @@
 
 use super::cluster::Cluster;
 use crate::auth::caller::Caller;
-use crate::auth::rbac::{decide, declared_herds};
+use crate::auth::herds::declared_herds;
 use crate::catalog::budgets::budgets;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
 use crate::scheduling::schedules;
 use crate::scheduling::streams::StreamService;
 use crate::scheduling::usage::{TOTALS, deployed_scenarios};
+use crate::store::BarnError;
+use crate::store::keys::HerdId;
 use crate::store::keys::UsageId;
 use crate::store::runs::{active_runs, reserved};
-use crate::store::{Barn, BarnError};
 use crate::util::seconds_now;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
@@ -105,7 +106,7 @@ pub(crate) fn scrape(cluster: &Cluster, caller: &Caller) -> Result<String, BarnE
         || (servers.leader.is_some_and(|leader| leader != servers.own)
             && !cluster.barn.is_stale_replica())
     {
-        add_herd_metrics(&cluster.barn, caller, &mut metrics)?;
+        add_herd_metrics(cluster, caller, &mut metrics)?;
     }
     Ok(metrics.to_string())
 }
@@ -192,41 +193,38 @@ fn add_node_metrics(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), Barn
     Ok(())
 }
 
-fn add_herd_metrics(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
-    let declared = declared_herds(barn)?;
-    let scenarios = deployed_scenarios(barn)?;
-    let names = scenarios
-        .iter()
-        .map(|scenario| &scenario.herd)
-        .chain(declared.keys())
-        .collect::<BTreeSet<_>>()
-        .into_iter();
-    let readable = names
-        .filter(|name| decide(caller, Permission::ReadMetrics, name, declared.get(*name)).is_ok());
-    let mut active: BTreeMap<&String, Vec<Run>> = readable.map(|name| (name, Vec::new())).collect();
+fn add_herd_metrics(
+    cluster: &Cluster,
+    caller: &Caller,
+    metrics: &mut Metrics,
+) -> Result<(), BarnError> {
+    let barn = &cluster.barn;
+    let access = cluster.auth.access(caller)?;
+    let is_readable = |herd: &HerdId| access.allows(Permission::ReadMetrics, herd);
 
-    for scenario in scenarios
-        .iter()
-        .filter(|scenario| active.contains_key(&scenario.herd))
-    {
+    let mut declared = declared_herds(barn)?;
+    declared.retain(|herd, _| is_readable(herd));
+    let mut scenarios = deployed_scenarios(barn)?;
+    scenarios.retain(|it| is_readable(&HerdId::new(&it.herd, &it.environment)));
+
+    for scenario in &scenarios {
         if let Some((totals, _)) = TOTALS.get(barn, &UsageId::new(scenario))? {
             totals.describe(scenario, metrics);
         }
     }
 
-    for (name, budget) in budgets(
-        barn,
-        declared
-            .values()
-            .filter(|herd| active.contains_key(&herd.name)),
-    )? {
+    for budget in budgets(barn, &declared)?.into_values() {
         for (limit, amount) in [("warn", budget.warn), ("stop", budget.stop)]
             .into_iter()
             .filter(|(_, amount)| *amount > 0.0)
         {
             metrics.add(
                 BUDGET,
-                &[("herd", &name), ("limit", limit)],
+                &[
+                    ("herd", &budget.herd),
+                    ("environment", &budget.environment),
+                    ("limit", limit),
+                ],
                 budget.spent / amount,
             );
         }
@@ -235,7 +233,7 @@ fn add_herd_metrics(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Resu
     for deployment in DEPLOYMENTS.values(barn)? {
         for (name, deployed) in deployment
             .services()
-            .filter(|(_, deployed)| active.contains_key(&deployed.herd))
+            .filter(|(_, deployed)| is_readable(&deployment.herd(&deployed.herd)))
         {
             let service = StreamService::load(barn, &deployment, name)?;
             let Deployment {
@@ -260,7 +258,7 @@ fn add_herd_metrics(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Resu
 
         for one in schedules::describe(barn, &deployment, seconds_now())?
             .iter()
-            .filter(|one| active.contains_key(&one.herd))
+            .filter(|one| is_readable(&deployment.herd(&one.herd)))
         {
             let names = [
                 ("herd", &one.herd),
@@ -276,12 +274,14 @@ fn add_herd_metrics(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Resu
         }
     }
 
-    let queue = active_runs(barn)?;
-    for (run, _) in &queue {
-        active
-            .get_mut(&run.herd)
-            .into_iter()
-            .for_each(|runs| runs.push(run.clone()));
+    let names = scenarios.iter().map(|scenario| scenario.herd.as_str());
+    let names = names.chain(declared.keys().map(HerdId::name));
+    let mut active: BTreeMap<&str, Vec<Run>> = names.map(|name| (name, Vec::new())).collect();
+    for (run, _) in active_runs(barn)? {
+        let is_visible = is_readable(&HerdId::of(&run));
+        if let Some(runs) = active.get_mut(run.herd.as_str()).filter(|_| is_visible) {
+            runs.push(run);
+        }
     }
     active
         .iter()

@@ -12,12 +12,10 @@ mod metrics;
 mod rest;
 mod transport;
 
-pub use gitops::CommitBuilder;
-
-use crate::auth::accounts::POLICY;
 use crate::auth::audit;
 use crate::auth::run_tokens::ISSUER;
 use crate::auth::vault::{self, Vault};
+use crate::deploy::sandbox::SliceLauncher;
 use crate::membership::error::NodeError;
 use crate::membership::leave::is_leaving;
 use crate::membership::local_node::{LocalNode, STORE_DIRECTORY, request_join, store_directory};
@@ -43,9 +41,6 @@ use tokio::sync::watch;
 
 /// How long a server waits for a leader when it starts.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The initial signature policy. It allows uncommitted files, to make first experiments easy.
-const DEFAULT_POLICY: &str = "[policy]\nallow_uncommitted = true\n";
 
 /// Detects a corrupt root key or CA key on the disk of a server.
 const KEY_FINGERPRINT: Key<String, Plain> = Key::new("keys");
@@ -150,8 +145,8 @@ impl ClusterServer {
             return Err(corrupt_state(directory, &reason));
         }
 
-        // Only a cluster that is restored from a backup starts with a policy.
-        let is_new = bootstraps && POLICY.row(&barn)?.is_none();
+        // Only a cluster that is restored from a backup starts with an issuer.
+        let is_new = bootstraps && ISSUER.row(&barn)?.is_none();
         if bootstraps && !is_new {
             barn.compact().await?;
         }
@@ -184,10 +179,11 @@ impl ClusterServer {
         })
     }
 
-    /// Starts the GitOps loop, which syncs repositories while this server is the leader.
-    /// `directory` is emptied and used for downloads.
-    pub fn start_gitops(&self, directory: PathBuf, build: CommitBuilder) {
-        tokio::spawn(gitops::run(self.cluster.clone(), directory, build));
+    /// Lets the server compile uploads and build GitOps commits, both in slices. `directory` is
+    /// emptied and used for their inputs.
+    pub fn enable_deployments(&self, directory: PathBuf, launcher: SliceLauncher) {
+        self.cluster.artifacts.sandbox.enable(directory, launcher);
+        tokio::spawn(gitops::run(self.cluster.clone()));
     }
 
     /// The advertised `host:port`.
@@ -356,13 +352,10 @@ async fn write_initial_state(
         serial: node.serial.clone(),
         ..NodeRecord::default()
     };
-    let mut transaction = Transaction::default()
+    let transaction = Transaction::default()
         .try_put(&NODES.key(&node.name), &record)?
         .put(&KEY_FINGERPRINT, &fingerprint)
         .put(&ISSUER, &format!("https://{address}"));
-    if is_new {
-        transaction = transaction.put(&POLICY, &DEFAULT_POLICY.to_owned());
-    }
 
     let transaction = audit::record(transaction, &node.name, "bootstrapped the cluster")?;
     barn.commit(transaction).await.map(drop)

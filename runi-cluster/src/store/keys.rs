@@ -23,14 +23,14 @@
 //! | `latest/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the newest run |
 //! | `lease/…` | lease bookkeeping |
 //! | `logs/RUN/ATTEMPT/NUMBER` | a log chunk |
-//! | `herds/NAME` | a herd, and the workspace that declares it |
+//! | `herds/NAME` | the workspace that owns a herd, and its settings in each environment |
 //! | `history/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | the summary of a run |
 //! | `join_tokens/HASH` | the scope of a join token; has a lease |
 //! | `nodes/NAME` | a node |
 //! | `next-raft-id` | the id of the next server |
 //! | `overrides/WORKSPACE/ENVIRONMENT` | overrides of variables and limits |
 //! | `paused/WORKSPACE/ENVIRONMENT/SCENARIO` | who paused a continuous stream |
-//! | `policy` | the signature policy, as in `Runi.toml` |
+//! | `policies/ENVIRONMENT` | the artifacts that an environment accepts |
 //! | `proposals/ID` | a change that awaits approval; has a lease |
 //! | `prices` | the price history |
 //! | `providers/ISSUER` | a trusted identity provider |
@@ -42,8 +42,8 @@
 //! | `rounds/ID` | the input of a scheduling round |
 //! | `runs/RUN` | a run |
 //! | `schedules/WORKSPACE/ENVIRONMENT/SCENARIO` | what is due, and whether it is paused |
-//! | `secrets/HERD/NAME` | an encrypted secret |
-//! | `spent/MONTH/HERD/DAY/PART` | a shard of a herd's daily usage, for its budget |
+//! | `secrets/ENVIRONMENT/HERD/NAME/VERSION` | an encrypted version of a secret |
+//! | `spent/MONTH/ENVIRONMENT/HERD/DAY/PART` | a shard of a herd's daily usage, for its budget |
 //! | `tokens/HASH` | a token's account and scope; has a lease |
 //! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
 //! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that ended before its catalog was built |
@@ -58,6 +58,8 @@ use super::table::Table;
 use runi_api::v1::Run;
 use runi_model::name::slug;
 use runi_telemetry::ScenarioLabels;
+use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Declares distinct id types, each wrapping its stored form.
 macro_rules! id_types {
@@ -91,7 +93,7 @@ id_types! {
     /// `WORKSPACE/ENVIRONMENT/SCENARIO/HERD`: a scenario's metrics and usage. Past totals stay with
     /// the old herd when a scenario moves.
     UsageId;
-    /// `MONTH/HERD`: the usage that counts towards one monthly budget.
+    /// `MONTH/ENVIRONMENT/HERD`: the usage that counts towards one monthly budget.
     BudgetId;
 }
 
@@ -167,8 +169,44 @@ impl UsageId {
 }
 
 impl BudgetId {
-    pub(crate) fn new(month: &str, herd: &str) -> Self {
-        Self(format!("{month}/{herd}"))
+    pub(crate) fn new(month: &str, herd: &HerdId) -> Self {
+        Self(format!("{month}/{}", herd.0))
+    }
+}
+
+/// `ENVIRONMENT/HERD`: a herd in one environment. Roles, secrets, quotas and budgets all have this
+/// scope, so nothing that is deployed to one environment changes them in another.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct HerdId(String);
+
+impl HerdId {
+    pub(crate) fn new(herd: &str, environment: &str) -> Self {
+        Self(format!("{}/{herd}", slug(environment)))
+    }
+
+    pub(crate) fn of(run: &Run) -> Self {
+        Self::new(&run.herd, &run.environment)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.0.split_once('/').unwrap_or_default().1
+    }
+
+    /// The slug of the environment.
+    pub(crate) fn environment(&self) -> &str {
+        self.0.split_once('/').unwrap_or_default().0
+    }
+}
+
+impl AsRef<str> for HerdId {
+    fn as_ref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for HerdId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` in `{}`", self.name(), self.environment())
     }
 }
 

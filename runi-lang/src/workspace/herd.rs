@@ -8,6 +8,7 @@ use super::processing::ProcessingDetails;
 use super::toml_reader::{TomlReader, span_of};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::workspace as problems;
+use runi_model::name::slug;
 use runi_model::size::parse_bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ const MASKS: &[&str] = &[
 /// An upper limit, because a requirement that exceeds the number of approvers could never be
 /// lowered again.
 const MAX_APPROVALS: u32 = 10;
-const ROLE_KEYS: &[&str] = &["members", "can", "only"];
+const ROLE_KEYS: &[&str] = &["members", "can", "only", "environments"];
 
 /// A team's namespace on a cluster: its quotas, roles, isolation and masking policy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -40,6 +41,9 @@ pub struct Herd {
     pub budget: CostBudget,
     /// Members and permissions by role.
     pub roles: BTreeMap<String, HerdRole>,
+    /// The locations that other herds may read.
+    #[serde(default)]
+    pub readers: Vec<ReadGrant>,
     /// The number of other users who must approve a change on a cluster.
     #[serde(default)]
     pub approvals: u32,
@@ -72,6 +76,30 @@ pub struct HerdRole {
     pub members: Vec<String>,
     /// The role's permissions.
     pub can: BTreeSet<Permission>,
+    /// The environments in which the role applies. `None` means all.
+    #[serde(default)]
+    pub environments: Option<BTreeSet<String>>,
+}
+
+impl HerdRole {
+    /// Whether the role applies in an environment. Names are compared as slugs, as on a cluster.
+    #[must_use]
+    pub fn applies_in(&self, environment: &str) -> bool {
+        let wanted = slug(environment);
+        self.environments
+            .as_ref()
+            .is_none_or(|names| names.iter().any(|name| slug(name) == wanted))
+    }
+}
+
+/// An entry of `[readers]`, which lets another herd read this herd's datasets on a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ReadGrant {
+    pub herd: String,
+    /// The reader's environment. `None` means the environment of the dataset.
+    pub environment: Option<String>,
+    /// The location of a dataset, a directory with datasets, or `*` for all.
+    pub location: String,
 }
 
 /// The isolation of slices from each other.
@@ -138,6 +166,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
             "quotas",
             "budget",
             "roles",
+            "readers",
             "approvals",
             "isolation",
             "secrets",
@@ -166,6 +195,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
     read_quotas(&mut reader, &root, &mut herd.quotas);
     herd.budget = CostBudget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
+    herd.readers = read_readers(&mut reader, &root);
     herd.approvals = read_approvals(&mut reader, &root);
 
     if let Some(table) = reader.section(
@@ -311,6 +341,7 @@ fn read_roles(
             DeValue::Array(_) | DeValue::String(_) => HerdRole {
                 members: strings(reader.strings(table, name.get_ref())),
                 can: Permission::READ.iter().copied().collect(),
+                environments: None,
             },
             _ => {
                 let Some(role) = reader.as_table(value, name.get_ref()) else {
@@ -321,12 +352,47 @@ fn read_roles(
                 HerdRole {
                     members: strings(reader.strings(role, "members")),
                     can,
+                    environments: reader
+                        .strings(role, "environments")
+                        .map(|names| names.into_iter().map(toml::Spanned::into_inner).collect()),
                 }
             }
         };
 
         roles.insert(name.get_ref().to_string(), role);
     }
+}
+
+/// Reads `[readers]`, which maps `HERD` or `"HERD@ENVIRONMENT"` to locations.
+fn read_readers(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Vec<ReadGrant> {
+    let Some(table) = reader.table(root, "readers") else {
+        return Vec::new();
+    };
+
+    let mut grants = Vec::new();
+    for (name, _) in table.iter() {
+        let name: &str = name.get_ref();
+        let (herd, environment) = match name.rsplit_once('@') {
+            Some((herd, environment)) => (herd, Some(environment)),
+            None => (name, None),
+        };
+
+        for location in reader.strings(table, name).unwrap_or_default() {
+            let text = location.get_ref();
+            if text.is_empty() || text != "*" && text.contains('*') {
+                let wanted = "the location of a dataset, a directory with datasets, or `\"*\"`";
+                reader.report_invalid(&location, name, wanted);
+                continue;
+            }
+            grants.push(ReadGrant {
+                herd: herd.to_owned(),
+                environment: environment.map(str::to_owned),
+                location: location.into_inner(),
+            });
+        }
+    }
+    grants.sort();
+    grants
 }
 
 fn read_approvals(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> u32 {

@@ -108,6 +108,11 @@ impl Permission {
         Self::ReadCost,
     ];
 
+    /// Every permission.
+    pub fn all() -> impl Iterator<Item = Self> {
+        GROUPS.into_iter().flat_map(|(_, group)| group).copied()
+    }
+
     /// The permissions that a word such as `run` or `cancel:runs` stands for.
     ///
     /// # Errors

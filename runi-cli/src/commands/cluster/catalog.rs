@@ -154,14 +154,11 @@ fn describe(
             .await
     })?;
 
-    let herd = details
-        .dataset
-        .as_ref()
-        .map(|dataset| dataset.herd.clone())
-        .unwrap_or_default();
+    let dataset = details.dataset.clone().unwrap_or_default();
     let access = CheckAccessRequest {
         action: "read:runs".to_owned(),
-        herd,
+        herd: dataset.herd,
+        environment: dataset.environment,
     };
 
     let mut runs = Vec::new();

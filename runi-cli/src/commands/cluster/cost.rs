@@ -185,6 +185,7 @@ fn print(report: &CostReport, by: Level, shell: &Shell) {
 
     for Budget {
         herd,
+        environment,
         month,
         spent,
         warn,
@@ -199,7 +200,7 @@ fn print(report: &CostReport, by: Level, shell: &Shell) {
             .map(|(effect, limit)| format!("{effect} at {limit}"))
             .collect();
         let text = format!(
-            "`{herd}` has spent {} {} in {month}; {}",
+            "`{herd}` has spent {} {} in {month} in `{environment}`; {}",
             money(*spent),
             report.currency,
             limits.join(", and ")

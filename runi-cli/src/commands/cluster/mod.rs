@@ -5,11 +5,13 @@ mod approve;
 mod audit;
 mod auth;
 mod catalog;
+mod check_plans;
 mod config;
 mod cost;
 mod evidence;
 mod gitops;
 pub(crate) mod nodes;
+mod policy;
 mod rollback;
 mod secret;
 
@@ -49,6 +51,9 @@ pub(crate) enum ClusterCommand {
     Evidence(evidence::EvidenceArgs),
     /// List or approve pending changes
     Approve(approve::ApproveArgs),
+    /// Set which artifacts an environment accepts
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
     /// Roll back to an earlier version of the workspace
     Rollback(rollback::RollbackArgs),
     /// Deploy continuously from a Git branch
@@ -64,6 +69,8 @@ pub(crate) enum ClusterCommand {
     Cost(cost::CostArgs),
     /// List, describe and annotate datasets
     Catalog(catalog::CatalogArgs),
+    #[command(hide = true)]
+    CheckPlans(check_plans::CheckPlansArgs),
 }
 
 impl ClusterCommand {
@@ -85,7 +92,9 @@ impl ClusterCommand {
             Self::Rollback(args) => rollback::exec(args, global, shell),
             Self::Gitops(command) => command.exec(global, shell),
             Self::Config(command) => command.exec(global, shell),
-            Self::Secret(command) => command.exec(shell),
+            Self::Policy(command) => command.exec(global, shell),
+            Self::CheckPlans(args) => check_plans::exec(args, global),
+            Self::Secret(command) => command.exec(global, shell),
             Self::Cost(args) => cost::exec(args, global, shell),
             Self::Catalog(args) => catalog::exec(args, global, shell),
         }

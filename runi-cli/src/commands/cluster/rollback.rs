@@ -95,7 +95,10 @@ pub(super) fn exec(
         artifact: wanted.artifact.clone(),
         environment,
         keep_drift: true,
+        rollback: true,
     };
-    let plan = cluster.call(async |client| client.make_plan(request.clone()).await)?;
+    let plan = cluster.call_and_warn(shell, async |client| {
+        client.make_plan(request.clone()).await
+    })?;
     execute(&cluster, plan, args.remove, args.wait, shell)
 }

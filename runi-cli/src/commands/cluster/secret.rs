@@ -1,14 +1,16 @@
 //! `runi cluster secret`: manages the cluster's secrets. Their values are write-only.
 
-use crate::cli::{DataFormat, FormatArgs};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::table;
 use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
+use runi_api::Client;
 use runi_api::v1::{
-    ListSecretsRequest, RemoveSecretRequest, RotateSecretRequest, SetSecretRequest,
+    ListSecretsRequest, RemoveSecretRequest, RestoreSecretRequest, RotateSecretRequest, Secret,
+    SetSecretRequest,
 };
 use std::io::{IsTerminal, Read};
 use zeroize::Zeroizing;
@@ -24,21 +26,48 @@ Use `set` for passwords, which must also be changed in the external system.
 Examples:
   runi cluster secret rotate finance/mask-key --force")]
     Rotate(ReplaceArgs),
+    /// Make an earlier version of a secret current again
+    #[command(after_help = "\
+Examples:
+  runi cluster secret restore finance/warehouse 2 --env prod")]
+    Restore(SecretRestoreArgs),
     /// List secrets without their values
-    #[command(after_help = "Examples:\n  runi cluster secret list")]
-    List(FormatArgs),
-    /// Remove a secret
+    List(SecretListArgs),
+    /// Destroy all versions of a secret
     #[command(after_help = "Examples:\n  runi cluster secret remove finance/warehouse")]
     Remove(ReplaceArgs),
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SecretRestoreArgs {
+    #[command(flatten)]
+    pub secret: ReplaceArgs,
+    /// Version to restore, as `runi cluster secret list --all-versions` shows it
+    #[arg(id = "number", value_name = "VERSION")]
+    pub version: u32,
+}
+
+#[derive(Debug, Args)]
 #[command(after_help = "\
-Reads the value from stdin, or prompts for it.
+Examples:
+  runi cluster secret list
+  runi cluster secret list --env prod --all-versions")]
+pub(crate) struct SecretListArgs {
+    /// Also list earlier versions
+    #[arg(long)]
+    pub all_versions: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Reads the value from stdin, or prompts for it. Each environment has its own secrets.
 
 Examples:
   runi cluster secret set finance/mask-key
-  runi cluster secret set finance/warehouse < password.txt")]
+  runi cluster secret set finance/warehouse --env prod < password.txt")]
 pub(crate) struct SecretNameArgs {
     /// The herd and the name, as in `secret://HERD/NAME`
     #[arg(value_name = "HERD/NAME")]
@@ -49,7 +78,7 @@ pub(crate) struct SecretNameArgs {
 pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     pub name: SecretNameArgs,
-    /// Discard a generated key; existing rows can no longer be decrypted, and masked values change
+    /// Replace or destroy a generated key; existing rows can no longer be decrypted, and masked values change
     #[arg(long)]
     pub force: bool,
 }
@@ -66,96 +95,106 @@ impl SecretNameArgs {
 }
 
 impl SecretCommand {
-    pub(crate) fn exec(&self, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         let cluster = ClusterSession::connect()?;
+        let environment = global.environment();
 
-        match self {
+        let (verb, secret) = match self {
+            Self::List(args) => return list(args, &cluster, global, shell).map(|()| Exit::Ok),
             Self::Set(args) => {
                 let (herd, name) = args.name.parts()?;
                 let value = read_value(&args.name.name)?;
                 let request = SetSecretRequest {
                     herd,
                     name,
+                    environment,
                     value: value.as_bytes().to_vec().into(),
                     force: args.force,
                 };
-
-                let secret = cluster.call_and_warn(shell, async |client| {
-                    client.set_secret(request.clone()).await
-                })?;
-                shell.status(
-                    StatusTone::Good,
-                    "Stored",
-                    &format!(
-                        "`{}/{}`, version {}",
-                        secret.herd, secret.name, secret.version
-                    ),
-                );
+                let call = async |client: &mut Client| client.set_secret(request.clone()).await;
+                ("Stored", cluster.call_and_warn(shell, call)?)
             }
             Self::Rotate(args) => {
                 let (herd, name) = args.name.parts()?;
                 let request = RotateSecretRequest {
                     herd,
                     name,
+                    environment,
                     force: args.force,
                 };
-
-                let secret =
-                    cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
-                shell.status(
-                    StatusTone::Good,
-                    "Rotated",
-                    &format!(
-                        "`{}/{}`, version {}",
-                        secret.herd, secret.name, secret.version
-                    ),
-                );
+                let call = async |client: &mut Client| client.rotate_secret(request.clone()).await;
+                ("Rotated", cluster.call(call)?)
             }
-            Self::List(args) => {
-                let response = cluster.call(async |client| {
-                    client.list_secrets(ListSecretsRequest::default()).await
-                })?;
-                if args.format == DataFormat::Json {
-                    return shell
-                        .print_json(&runi_api::json::list(&response.secrets))
-                        .map(|()| Exit::Ok);
-                }
-
-                let rows = response.secrets.into_iter().map(|secret| {
-                    let changed = time(secret.changed);
-                    vec![
-                        secret.herd,
-                        secret.name,
-                        secret.version.to_string(),
-                        changed,
-                        secret.changed_by,
-                    ]
-                });
-                shell.print(&table(
-                    &["herd", "name", "version", "changed", "by"],
-                    &[],
-                    &rows.collect::<Vec<_>>(),
-                ));
+            Self::Restore(args) => {
+                let (herd, name) = args.secret.name.parts()?;
+                let request = RestoreSecretRequest {
+                    herd,
+                    name,
+                    environment,
+                    version: args.version,
+                    force: args.secret.force,
+                };
+                let call = async |client: &mut Client| client.restore_secret(request.clone()).await;
+                ("Restored", cluster.call(call)?)
             }
             Self::Remove(args) => {
                 let (herd, name) = args.name.parts()?;
                 let request = RemoveSecretRequest {
                     herd,
                     name,
+                    environment,
                     force: args.force,
                 };
-
-                cluster.call(async |client| client.remove_secret(request.clone()).await)?;
-                shell.status(
-                    StatusTone::Good,
-                    "Removed",
-                    &format!("`{}`", args.name.name),
-                );
+                let call = async |client: &mut Client| client.remove_secret(request.clone()).await;
+                ("Removed", cluster.call(call)?)
             }
-        }
+        };
 
+        let Secret {
+            herd,
+            name,
+            environment,
+            version,
+            ..
+        } = secret;
+        let secret = format!("`{herd}/{name}` in `{environment}`, version {version}");
+        shell.status(StatusTone::Good, verb, &secret);
         Ok(Exit::Ok)
     }
+}
+
+fn list(
+    args: &SecretListArgs,
+    cluster: &ClusterSession,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let request = ListSecretsRequest {
+        herd: String::new(),
+        environment: global.env.clone().unwrap_or_default(),
+        all_versions: args.all_versions,
+    };
+    let response = cluster.call(async |client| client.list_secrets(request.clone()).await)?;
+    if args.format == DataFormat::Json {
+        return shell.print_json(&runi_api::json::list(&response.secrets));
+    }
+
+    let rows = response.secrets.into_iter().map(|secret| {
+        vec![
+            secret.herd,
+            secret.name,
+            secret.environment,
+            secret.version.to_string(),
+            time(secret.changed),
+            secret.changed_by,
+        ]
+    });
+    shell.print(&table(
+        &["herd", "name", "environment", "version", "changed", "by"],
+        &[],
+        &rows.collect::<Vec<_>>(),
+    ));
+    Ok(())
 }
 
 /// Reads a secret from stdin or a prompt, without trailing line breaks. An argument would be

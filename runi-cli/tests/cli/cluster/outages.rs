@@ -163,7 +163,7 @@ fn a_lost_agent_is_noticed_while_other_things_change() {
         herd: "team".to_owned(),
         name: "other".to_owned(),
         value: vec![7].into(),
-        force: false,
+        ..SetSecretRequest::default()
     };
     eventually("the loss of the agent", || {
         caller.call(async |client| client.set_secret(secret.clone()).await);

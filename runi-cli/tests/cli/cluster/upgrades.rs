@@ -113,7 +113,7 @@ impl Caller {
             herd: "team".to_owned(),
             name: format!("s{number}"),
             value: vec![7].into(),
-            force: false,
+            ..SetSecretRequest::default()
         };
         self.call(async |client| client.set_secret(secret.clone()).await);
         let run = self.run("team", "copy", &number.to_string());

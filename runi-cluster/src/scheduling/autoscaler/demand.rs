@@ -1,13 +1,13 @@
 //! Finds the waiting runs that an additional node would unblock.
 
 use super::Fleet;
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herds;
 use crate::scheduling::placement::{AgentNode, ClusterLoad, PlacementRequest, ResourceAmount};
 use crate::store::BarnError;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
 use runi_lang::workspace::herd::Herd;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A run that is blocked only by capacity.
 #[derive(Debug, Clone)]
@@ -35,7 +35,9 @@ impl CapacityNeed {
         own: &[AgentNode],
         max: usize,
     ) -> Option<String> {
-        let load = |nodes: &[AgentNode]| ClusterLoad::new(nodes, self.herd.iter(), [].iter());
+        let id = self.request.herd_id();
+        let herd = self.herd.as_ref().map(|herd| (&id, herd));
+        let load = |nodes: &[AgentNode]| ClusterLoad::new(nodes, herd, [].iter());
         let part = PlacementRequest {
             needs: self.largest(),
             executors: Vec::new(),
@@ -131,18 +133,11 @@ pub(super) fn demand(
     let mut requests = fleet.agents.ready();
     requests.retain(|request| waiting.contains(&request.run));
 
-    let mut herds: BTreeMap<String, Herd> = BTreeMap::new();
-    for name in requests
-        .iter()
-        .map(|request| &request.herd)
-        .collect::<BTreeSet<_>>()
-    {
-        herds.extend(find_herd(&fleet.barn, name)?.map(|stored| (name.clone(), stored.herd)));
-    }
+    let herds = find_herds(&fleet.barn, requests.iter().map(PlacementRequest::herd_id))?;
 
     let mut load = ClusterLoad::new(
         nodes,
-        herds.values(),
+        &herds,
         queue.iter().filter(|run| run.state() == State::Running),
     );
     let mut demand = CapacityDemand {
@@ -160,7 +155,7 @@ pub(super) fn demand(
                     .map(|node| node.name.clone()),
             ),
             Err(_) if load.is_within_quotas(&request) => demand.needs.push(CapacityNeed {
-                herd: herds.get(&request.herd).cloned(),
+                herd: herds.get(&request.herd_id()).cloned(),
                 request,
             }),
             Err(_) => {}

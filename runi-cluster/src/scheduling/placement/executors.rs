@@ -5,6 +5,7 @@ use super::{
     AgentNode, ClusterLoad, HerdShare, Placement, PlacementRequest, ResourceAmount, WaitReason,
     quoted,
 };
+use crate::store::keys::HerdId;
 use runi_api::v1::Run;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +75,11 @@ impl ClusterLoad {
             candidate.has_driver = run.agent == *name;
         }
 
-        let share = self.herds.get(&run.herd).cloned().unwrap_or_default();
+        let share = self
+            .herds
+            .get(&HerdId::of(run))
+            .cloned()
+            .unwrap_or_default();
         let chosen = share.allocate(&run.herd, needs, &mut group)?;
         *self.used.get_mut(chosen.index)? = chosen.used;
         Some(chosen.node)

@@ -5,6 +5,7 @@ mod executors;
 #[cfg(test)]
 mod tests;
 
+use crate::store::keys::HerdId;
 use crate::store::runs::reserved;
 use runi_api::v1::{Priority, Resources, Run};
 use runi_lang::workspace::herd::{Herd, HerdQuotas};
@@ -87,6 +88,7 @@ struct HerdShare {
 pub(crate) struct PlacementRequest {
     pub run: String,
     pub herd: String,
+    pub environment: String,
     /// The resources needed on the run's own agent.
     pub needs: ResourceAmount,
     /// The additional resources for each executor.
@@ -107,10 +109,15 @@ impl PlacementRequest {
         Self {
             run: run.id.clone(),
             herd: run.herd.clone(),
+            environment: run.environment.clone(),
             needs: ResourceAmount::from_limits(run.limits),
             executors,
             uses_only_object_stores: run.uses_only_object_stores,
         }
+    }
+
+    pub(crate) fn herd_id(&self) -> HerdId {
+        HerdId::new(&self.herd, &self.environment)
     }
 
     /// The run itself, and then its executors.
@@ -157,13 +164,13 @@ enum PlacementObstacle {
 pub(crate) struct ClusterLoad {
     /// The allocated resources, by node index.
     used: Vec<ResourceAmount>,
-    herds: BTreeMap<String, HerdShare>,
+    herds: BTreeMap<HerdId, HerdShare>,
 }
 
 impl ClusterLoad {
     pub(crate) fn new<'a>(
         nodes: &[AgentNode],
-        herds: impl Iterator<Item = &'a Herd>,
+        herds: impl IntoIterator<Item = (&'a HerdId, &'a Herd)>,
         running: impl Iterator<Item = &'a Run>,
     ) -> Self {
         let share = |herd: &Herd| HerdShare {
@@ -173,7 +180,10 @@ impl ClusterLoad {
             is_strict: herd.isolation.strict,
             ..HerdShare::default()
         };
-        let herds = herds.map(|herd| (herd.name.clone(), share(herd))).collect();
+        let herds = herds
+            .into_iter()
+            .map(|(id, herd)| (id.clone(), share(herd)))
+            .collect();
         let mut load = Self {
             used: vec![ResourceAmount::default(); nodes.len()],
             herds,
@@ -205,7 +215,7 @@ impl ClusterLoad {
                 *used = used.plus(needs);
             }
         }
-        let share = self.herds.entry(request.herd.clone()).or_default();
+        let share = self.herds.entry(request.herd_id()).or_default();
         share.used = share.used.plus(request.total());
         share.slices += 1;
     }
@@ -218,7 +228,11 @@ impl ClusterLoad {
         request: &PlacementRequest,
         nodes: &'n [AgentNode],
     ) -> Result<Placement<'n>, WaitReason> {
-        let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
+        let share = self
+            .herds
+            .get(&request.herd_id())
+            .cloned()
+            .unwrap_or_default();
         share.check_quotas(request)?;
 
         let evaluated = || {
@@ -259,7 +273,7 @@ impl ClusterLoad {
     /// Whether the herd's quotas admit the run. If not, adding a node would not help.
     pub(crate) fn is_within_quotas(&self, request: &PlacementRequest) -> bool {
         self.herds
-            .get(&request.herd)
+            .get(&request.herd_id())
             .is_none_or(|share| share.check_quotas(request).is_ok())
     }
 
@@ -269,7 +283,11 @@ impl ClusterLoad {
         request: &PlacementRequest,
         nodes: &'n [AgentNode],
     ) -> Vec<(&'n AgentNode, String)> {
-        let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
+        let share = self
+            .herds
+            .get(&request.herd_id())
+            .cloned()
+            .unwrap_or_default();
         let mut evaluated: Vec<_> = nodes
             .iter()
             .zip(&self.used)

@@ -39,7 +39,7 @@ fn shop() -> Herd {
 
 fn decide(size: u64, herd: &Herd, running: &[Run], nodes: &[AgentNode]) -> String {
     outcome(
-        ClusterLoad::new(nodes, [herd].into_iter(), running.iter())
+        ClusterLoad::new(nodes, [(&HerdId::new("shop", ""), herd)], running.iter())
             .place(&PlacementRequest::for_run(&run(size, "")), nodes),
     )
 }
@@ -162,7 +162,7 @@ fn reachable(name: &str) -> AgentNode {
 }
 
 fn place(run: &Run, herd: &Herd, nodes: &[AgentNode]) -> String {
-    let mut load = ClusterLoad::new(nodes, [herd].into_iter(), [].iter());
+    let mut load = ClusterLoad::new(nodes, [(&HerdId::new("shop", ""), herd)], [].iter());
     outcome(load.place(&PlacementRequest::for_run(run), nodes))
 }
 
@@ -259,7 +259,7 @@ fn a_lost_executor_moves_to_a_node_that_can_work_with_its_driver() {
         reachable("d"),
     ];
     let running = with_executors(3000, "a", &["b", "lost", "lost"]);
-    let mut load = ClusterLoad::new(&nodes, [].iter(), [&running].into_iter());
+    let mut load = ClusterLoad::new(&nodes, [], [&running].into_iter());
     let mut replace = || {
         let node = load.replace_executor(&running, ResourceAmount(3000, 3000), &nodes);
         node.map(|node| node.name.clone())
@@ -275,7 +275,7 @@ fn an_executor_does_not_move_to_a_node_that_has_given_up() {
     let replace = |failed_on: &[&str]| {
         let mut running = with_executors(500, "a", &["b"]);
         running.executors[0].failed_on = failed_on.iter().map(|it| (*it).to_owned()).collect();
-        let mut load = ClusterLoad::new(&nodes, [].iter(), [&running].into_iter());
+        let mut load = ClusterLoad::new(&nodes, [], [&running].into_iter());
         let node = load.replace_executor(&running, ResourceAmount(500, 500), &nodes);
         node.map(|node| node.name.clone())
     };
@@ -289,7 +289,7 @@ fn an_executor_does_not_move_to_a_node_that_has_given_up() {
 fn a_run_gets_all_of_its_executors_or_nothing() {
     let nodes = ["a", "b", "c", "d", "e"].map(reachable);
     let request = PlacementRequest::for_run(&with_executors(3000, "", &[""; 2]));
-    let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
+    let mut load = ClusterLoad::new(&nodes, [], [].iter());
     assert_eq!(
         outcome(load.place(&request, &nodes)),
         "running on `a`, with executors on `b`, `c`"
@@ -302,11 +302,7 @@ fn a_run_gets_all_of_its_executors_or_nothing() {
     assert_eq!(load, before);
     // The next round reconstructs the same load.
     assert_eq!(
-        ClusterLoad::new(
-            &nodes,
-            [].iter(),
-            [with_executors(3000, "a", &["b", "c"])].iter()
-        ),
+        ClusterLoad::new(&nodes, [], [with_executors(3000, "a", &["b", "c"])].iter()),
         before
     );
 }

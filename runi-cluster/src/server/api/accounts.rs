@@ -1,11 +1,15 @@
 //! Accounts, identity providers, access checks and the audit log.
 
+use super::deployments::or_default;
 use super::{RpcResult, caller};
 use crate::auth::accounts::{AccountRecord, is_name};
-use crate::auth::audit::only;
+use crate::auth::audit::{only, record_for};
 use crate::auth::caller::Caller;
+use crate::auth::herds::{Grant, HERDS};
 use crate::auth::rbac::AccessDenied;
 use crate::server::cluster::Cluster;
+use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use runi_api::{audience, v1 as api};
 use runi_http::oidc::is_secure;
 use runi_lang::workspace::Permission;
@@ -79,7 +83,12 @@ pub(super) async fn check_access(
     request: Request<api::CheckAccessRequest>,
 ) -> RpcResult<api::AccessDecision> {
     let caller = caller(&request)?;
-    let api::CheckAccessRequest { action, herd } = request.into_inner();
+    let api::CheckAccessRequest {
+        action,
+        herd,
+        environment,
+    } = request.into_inner();
+    let herd = HerdId::new(&herd, &or_default(environment));
     let known = permissions(&action)?;
     cluster.barn.catch_up().await?;
     let decisions = known
@@ -94,6 +103,56 @@ pub(super) async fn check_access(
         allowed: decision.is_ok(),
         reason: decision.unwrap_or_else(String::from),
     }))
+}
+
+pub(super) async fn restore_access(
+    cluster: &Cluster,
+    request: Request<api::RestoreAccessRequest>,
+) -> RpcResult<api::RestoreAccessResponse> {
+    let caller = caller(&request)?;
+    let api::RestoreAccessRequest {
+        herd,
+        environment,
+        grantee,
+    } = request.into_inner();
+    let id = HerdId::new(&herd, &or_default(environment));
+
+    cluster.barn.catch_up().await?;
+    let key = HERDS.key(&herd);
+    let stored = key.get(&cluster.barn)?;
+    let auth = &cluster.auth;
+    auth.require(&caller, Permission::ApplyHerd, &id).await?;
+
+    let nothing = || {
+        Status::not_found(format!(
+            "the herd {id} declares no access for `{grantee}` that was revoked; write a member as \
+             `@NAME`, and apply the herd's file first"
+        ))
+    };
+    let (mut record, revision) = stored.ok_or_else(nothing)?;
+    let deployed = record.environments.get_mut(id.environment());
+    let restored = deployed
+        .ok_or_else(nothing)?
+        .restore(&grantee, id.environment());
+    let restored: Vec<String> = restored.iter().map(Grant::object).collect();
+    if restored.is_empty() {
+        return Err(nothing());
+    }
+
+    let transaction = Transaction::default()
+        .require(&key, revision)
+        .try_put(&key, &record)?;
+    let action = format!(
+        "restored the access of `{grantee}` to the herd {id}: {}",
+        restored.join(", ")
+    );
+    let transaction = record_for(only(&id), transaction, &caller.name, action)?;
+    if !cluster.barn.commit(transaction).await?.committed {
+        return Err(Status::aborted(
+            "the herd was modified concurrently; try again",
+        ));
+    }
+    Ok(Response::new(api::RestoreAccessResponse { restored }))
 }
 
 pub(super) async fn create_account(
@@ -193,36 +252,25 @@ pub(super) async fn read_audit(
     request: Request<api::ReadAuditRequest>,
 ) -> RpcResult<api::AuditReport> {
     let api::ReadAuditRequest { last, herd } = request.get_ref().clone();
-    let herd = Some(herd.as_str()).filter(|herd| !herd.is_empty());
-    cluster.barn.catch_up().await?;
     let caller = caller(&request)?;
+    let last = if last == 0 { RECORDS } else { last } as usize;
+    cluster.barn.catch_up().await?;
+    let auth = &cluster.auth;
 
-    match herd {
-        Some(herd) => {
-            if let Err(reason) = cluster.auth.decide(&caller, Permission::ReadAudit, herd)? {
-                let action = format!("read the audit log of the herd `{herd}`");
-                return Err(cluster
-                    .auth
-                    .deny_for(only(herd), &caller.name, &action, reason)
-                    .await);
-            }
-        }
-        None if caller.is_admin => {}
-        None => {
-            let reason =
-                "only administrators can read the whole audit log; use `--herd` to select your \
-                 herd"
-                    .to_owned();
-            return Err(cluster
-                .auth
-                .deny(&caller.name, "read the audit log", reason)
-                .await);
-        }
+    if !herd.is_empty() {
+        let permission = Permission::ReadAudit;
+        let access = auth
+            .require_in_any_environment(&caller, permission, &herd)
+            .await?;
+        let is_readable = |id: &HerdId| id.name() == herd && access.allows(permission, id);
+        let report = auth.audit_report(Some(&is_readable), last, None)?;
+        return Ok(Response::new(report));
     }
 
-    Ok(Response::new(cluster.auth.audit_report(
-        herd,
-        if last == 0 { RECORDS } else { last } as usize,
-        None,
-    )?))
+    if !caller.is_admin {
+        let reason =
+            "only administrators can read the whole audit log; use `--herd` to select your herd";
+        return Err(auth.deny(&caller.name, "read the audit log", reason).await);
+    }
+    Ok(Response::new(auth.audit_report(None, last, None)?))
 }

@@ -161,7 +161,7 @@ impl api::agents_server::Agents for AgentsService {
     async fn get_artifact(
         &self,
         request: Request<api::GetArtifactRequest>,
-    ) -> Result<Response<api::UploadArtifactRequest>, Status> {
+    ) -> Result<Response<api::ArtifactArchive>, Status> {
         let name = agent(&request)?;
         let digest = request.into_inner().digest;
         // A new leader may not know the run yet, and a rejection would fail it.
@@ -178,7 +178,7 @@ impl api::agents_server::Agents for AgentsService {
         let archive = self.0.artifacts.archive(&digest)?;
         let archive = archive
             .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
-        Ok(Response::new(api::UploadArtifactRequest { archive }))
+        Ok(Response::new(api::ArtifactArchive { archive }))
     }
 
     async fn append_log(

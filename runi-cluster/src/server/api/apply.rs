@@ -6,23 +6,25 @@ use super::plans::{PlanComparison, compare};
 use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
 use super::{RpcResult, caller, traceparent};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::{HERDS, StoredHerd};
 use crate::catalog::{deliveries, metadata};
 use crate::deploy::approvals::{ApprovalStatus, record_approved};
 use crate::deploy::deployment::{
     DeclaredState, DeployedScenario, Deployment, FetchedCommit, ReleaseRecord, deployment_key,
     release_table,
 };
-use crate::deploy::drift::{self, paused_key, retired};
+use crate::deploy::drift::{self, paused_key};
+use crate::deploy::herds::HerdUpdate;
 use crate::deploy::overrides::overrides_key;
+use crate::deploy::policy::policy_key;
 use crate::scheduling::runs::new_runs;
 use crate::scheduling::streams::StreamService;
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use crate::store::runs::RUNS;
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{self as api, Run};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 use tonic::{Request, Response, Status};
 
@@ -86,7 +88,8 @@ pub(crate) async fn apply_as(
         previous,
         plan,
         needs,
-        revisions,
+        herds,
+        policy_revision,
     } = revalidate(cluster, caller, plan).await?;
     if plan.actions.is_empty() {
         return Ok(ApplyOutcome::Started(Vec::new()));
@@ -101,6 +104,7 @@ pub(crate) async fn apply_as(
         overrides_key(&desired.workspace, &desired.environment),
         overrides,
     );
+    let transaction = transaction.require(policy_key(&desired.environment), policy_revision);
 
     let (uploader, commit) = cluster
         .artifacts
@@ -132,7 +136,7 @@ pub(crate) async fn apply_as(
     runs.iter_mut()
         .for_each(|run| run.traceparent.clone_from(&origin.traceparent));
 
-    let mut transaction = write_deployment(transaction, &plan, &declared, &revisions)?;
+    let mut transaction = write_deployment(transaction, &plan, &declared, &herds)?;
     if let Some(previous) = &previous {
         transaction = deliveries::forget(&cluster.barn, transaction, previous, desired)?;
     }
@@ -180,7 +184,13 @@ async fn revalidate(
     plan: api::Plan,
 ) -> Result<PlanComparison, Status> {
     require_any_role(cluster, caller, "apply plans").await?;
-    let current = compare(cluster, &plan.artifact, &plan.environment, plan.keep_drift).await?;
+    let request = api::MakePlanRequest {
+        artifact: plan.artifact.clone(),
+        environment: plan.environment.clone(),
+        keep_drift: plan.keep_drift,
+        rollback: plan.rollback,
+    };
+    let current = compare(cluster, caller, &request).await?;
     for (herd, permission) in &current.needs {
         cluster.auth.require(caller, *permission, herd).await?;
     }
@@ -245,7 +255,7 @@ fn write_deployment(
     transaction: Transaction,
     plan: &api::Plan,
     declared: &DeclaredState,
-    revisions: &BTreeMap<String, u64>,
+    herds: &[HerdUpdate],
 ) -> Result<Transaction, BarnError> {
     let desired = &declared.deployment;
     let deployment = deployment_key(&desired.workspace, &desired.environment);
@@ -253,17 +263,8 @@ fn write_deployment(
         .require(&deployment, plan.revision)
         .try_put(&deployment, desired)?;
 
-    for (name, revision) in revisions {
-        let stored = match declared.herds.get(name) {
-            Some(herd) => StoredHerd {
-                workspace: desired.workspace.clone(),
-                herd: herd.clone(),
-            },
-            None => retired(&desired.workspace, name),
-        };
-        transaction = transaction
-            .require(HERDS.key(name), *revision)
-            .try_put(&HERDS.key(name), &stored)?;
+    for herd in herds {
+        transaction = herd.write(transaction)?;
     }
 
     for removed in plan
@@ -282,7 +283,7 @@ fn write_release(
     transaction: Transaction,
     plan: &api::Plan,
     release: &ReleaseRecord,
-    readers: impl Iterator<Item = String>,
+    readers: impl Iterator<Item = HerdId>,
     demands: &[api::Demand],
 ) -> Result<Transaction, BarnError> {
     let releases = release_table(&plan.workspace, &plan.environment);

@@ -1,10 +1,11 @@
 //! Listing and approving proposals.
 
 use super::{RpcResult, caller};
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herd;
 use crate::deploy::approvals::ChangeRequest;
 use crate::deploy::deployment::Deployment;
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use runi_api::v1::action::Kind;
 use runi_api::v1::{self as api, Plan};
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ fn effects(plan: &Plan, previous: Option<&Deployment>) -> BTreeSet<(String, Stri
             Kind::Change => "changes",
             Kind::Reschedule => "changes the schedule of",
             Kind::Remove => "removes",
-            Kind::Run | Kind::Heal | Kind::Unspecified => continue,
+            Kind::Run | Kind::Heal | Kind::Release | Kind::Unspecified => continue,
         };
 
         let what = if action.scenario.is_empty() {
@@ -80,7 +81,8 @@ pub(super) fn required_approvals(
         .map(|(herd, _)| herd)
         .collect::<BTreeSet<_>>()
     {
-        let required = find_herd(&cluster.barn, &herd)?.map_or(0, |stored| stored.herd.approvals);
+        let id = HerdId::new(&herd, &plan.environment);
+        let required = find_herd(&cluster.barn, &id)?.map_or(0, |herd| herd.approvals);
         demands.extend((required > 0).then(|| api::Demand {
             herd,
             required,

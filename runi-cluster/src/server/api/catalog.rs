@@ -10,6 +10,7 @@ use crate::catalog::{deliveries, metadata};
 use crate::deploy::deployment::Deployment;
 use crate::server::cluster::Cluster;
 use crate::store::keys::EnvironmentId;
+use crate::store::keys::HerdId;
 use runi_api::v1 as api;
 use runi_catalog::{Catalog, Dataset};
 use runi_lang::workspace::Permission;
@@ -51,7 +52,7 @@ pub(super) async fn list_datasets(
     if !herd.is_empty() {
         cluster
             .auth
-            .require(&caller, Permission::ReadCatalog, &herd)
+            .require_in_any_environment(&caller, Permission::ReadCatalog, &herd)
             .await?;
     }
 
@@ -68,7 +69,12 @@ pub(super) async fn list_datasets(
             .map(|deployed| &deployed.herd)
             .filter(|own| herd.is_empty() || **own == herd)
         {
-            if is_allowed(cluster, &caller, Permission::ReadCatalog, own)? {
+            if is_allowed(
+                cluster,
+                &caller,
+                Permission::ReadCatalog,
+                &HerdId::new(own, &environment),
+            )? {
                 let reason = error.message();
                 let next =
                     "use `runi cluster catalog --herd HERD` to list a herd of another workspace";
@@ -82,10 +88,11 @@ pub(super) async fn list_datasets(
 
     let (mut datasets, mut last) = (Vec::new(), String::new());
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
-    let is_wanted = |dataset: &&Dataset| {
-        readable.contains(&dataset.herd) && (herd.is_empty() || dataset.herd == herd)
-    };
     for catalog in &catalogs {
+        let is_wanted = |dataset: &&Dataset| {
+            readable.contains(&herd_of(catalog, dataset))
+                && (herd.is_empty() || dataset.herd == herd)
+        };
         let id = EnvironmentId::new(&catalog.workspace, &catalog.environment);
         let key: &str = id.as_ref();
         let mut written: BTreeMap<&str, Vec<&Dataset>> = BTreeMap::new();
@@ -153,7 +160,12 @@ pub(super) fn visible_dataset<'c>(
             .map(|(index, dataset)| (&**catalog, index, dataset))
     });
     let found = found.ok_or_else(missing)?;
-    if is_allowed(cluster, caller, Permission::ReadCatalog, &found.2.herd)? {
+    if is_allowed(
+        cluster,
+        caller,
+        Permission::ReadCatalog,
+        &herd_of(found.0, found.2),
+    )? {
         Ok(found)
     } else {
         Err(missing())
@@ -170,7 +182,7 @@ pub(super) async fn get_dataset(
         visible_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
 
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
-    let is_visible = |other: &&Dataset| readable.contains(&other.herd);
+    let is_visible = |other: &&Dataset| readable.contains(&herd_of(catalog, other));
     let ids = |others: &BTreeSet<usize>| {
         others
             .iter()
@@ -221,20 +233,24 @@ pub(super) fn herds_with(
     caller: &Caller,
     permission: Permission,
     catalogs: &[Arc<Catalog>],
-) -> Result<BTreeSet<String>, Status> {
-    let herds: BTreeSet<&String> = catalogs
-        .iter()
-        .flat_map(|catalog| &catalog.datasets)
-        .map(|dataset| &dataset.herd)
-        .collect();
-    herds
-        .into_iter()
-        .filter_map(|herd| {
-            is_allowed(cluster, caller, permission, herd)
-                .map(|can| can.then(|| herd.clone()))
-                .transpose()
-        })
-        .collect()
+) -> Result<BTreeSet<HerdId>, Status> {
+    let mut herds = BTreeSet::new();
+    for catalog in catalogs {
+        let names: BTreeSet<&String> = catalog.datasets.iter().map(|it| &it.herd).collect();
+        herds.extend(
+            names
+                .iter()
+                .map(|name| HerdId::new(name, &catalog.environment)),
+        );
+    }
+
+    let access = cluster.auth.access(caller)?;
+    herds.retain(|herd| access.allows(permission, herd));
+    Ok(herds)
+}
+
+pub(super) fn herd_of(catalog: &Catalog, dataset: &Dataset) -> HerdId {
+    HerdId::new(&dataset.herd, &catalog.environment)
 }
 
 pub(super) async fn list_dataset_runs(
@@ -252,7 +268,7 @@ pub(super) async fn list_dataset_runs(
     let (catalog, _, dataset) = visible_dataset(cluster, &catalogs, &id, &caller)?;
     cluster
         .auth
-        .require(&caller, Permission::ReadRuns, &dataset.herd)
+        .require(&caller, Permission::ReadRuns, &herd_of(catalog, dataset))
         .await?;
 
     let size = page_size(size);
@@ -297,10 +313,11 @@ async fn change_annotation(
     text: Option<String>,
 ) -> RpcResult<api::Annotation> {
     let catalogs = current_catalogs(cluster).await?;
-    let (_, _, dataset) = visible_dataset(cluster, &catalogs, id, caller)?;
+    let (catalog, _, dataset) = visible_dataset(cluster, &catalogs, id, caller)?;
+    let herd = herd_of(catalog, dataset);
     cluster
         .auth
-        .require(caller, Permission::WriteAnnotations, &dataset.herd)
+        .require(caller, Permission::WriteAnnotations, &herd)
         .await?;
 
     let action = format!(
@@ -311,7 +328,7 @@ async fn change_annotation(
     loop {
         let (transaction, annotation) =
             metadata::annotate(&cluster.barn, id, name, text.clone(), &caller.name)?;
-        let transaction = record_for(only(&dataset.herd), transaction, &caller.name, &action)?;
+        let transaction = record_for(only(&herd), transaction, &caller.name, &action)?;
         if cluster.barn.commit(transaction).await?.committed {
             return Ok(Response::new(annotation));
         }

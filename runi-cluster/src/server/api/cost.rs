@@ -4,17 +4,19 @@ use super::accounts::require_admin;
 use super::{RpcResult, caller};
 use crate::auth::audit::record;
 use crate::auth::caller::Caller;
-use crate::auth::rbac::{decide, declared_herds};
+use crate::auth::herds::declared_herds;
 use crate::catalog::budgets::budgets;
 use crate::catalog::cost::{
     DailyUsage, PRICES, PriceList, USED, UnitPrices, UsageAmounts, month_of, today,
 };
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use crate::store::{Barn, Transaction};
 use crate::util::blocking;
 use runi_api::v1 as api;
 use runi_api::v1::get_cost_request::Level;
 use runi_lang::workspace::Permission;
+use runi_model::name::slug;
 use runi_model::scalar::Date;
 use runi_telemetry::ScenarioLabels;
 use std::collections::BTreeMap;
@@ -141,27 +143,20 @@ fn report(
     request: api::GetCostRequest,
 ) -> Result<api::CostReport, Status> {
     let barn = &cluster.barn;
-    let declared = declared_herds(barn)?;
+    let access = cluster.auth.access(caller)?;
     let (prices, _) = PriceList::read(barn)?;
 
-    let mut known: BTreeMap<String, bool> = BTreeMap::new();
-    let mut is_readable = |herd: &str| {
-        let can = || {
-            (request.herd.is_empty() || request.herd == herd)
-                && decide(caller, Permission::ReadCost, herd, declared.get(herd)).is_ok()
-        };
-        *known.entry(herd.to_owned()).or_insert_with(can)
+    let is_readable = |herd: &HerdId| {
+        (request.herd.is_empty() || request.herd == herd.name())
+            && (request.environment.is_empty() || slug(&request.environment) == herd.environment())
+            && access.allows(Permission::ReadCost, herd)
     };
 
-    let budgets = budgets(
-        barn,
-        declared.values().filter(|herd| is_readable(&herd.name)),
-    )?
-    .into_values()
-    .collect();
+    let mut declared = declared_herds(barn)?;
+    declared.retain(|herd, _| is_readable(herd));
+    let budgets = budgets(barn, &declared)?.into_values().collect();
     let is_wanted = |scenario: &ScenarioLabels| {
-        (request.environment.is_empty() || request.environment == scenario.environment)
-            && is_readable(&scenario.herd)
+        is_readable(&HerdId::new(&scenario.herd, &scenario.environment))
     };
     let lines = lines(barn, &request, &prices, is_wanted)?;
 
@@ -200,7 +195,7 @@ pub(super) async fn get_cost(
     if !request.herd.is_empty() {
         cluster
             .auth
-            .require(&caller, Permission::ReadCost, &request.herd)
+            .require_in_any_environment(&caller, Permission::ReadCost, &request.herd)
             .await?;
     }
 

@@ -2,17 +2,18 @@
 
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
+use crate::deploy::artifacts::Upload;
 use crate::deploy::deployment::{
     DEPLOYMENTS, Deployment, ReleaseRecord, deployment_key, release_table,
 };
 use crate::scheduling::streams::StreamService;
 use crate::server::cluster::Cluster;
 use crate::store::BarnError;
+use crate::store::keys::HerdId;
 use crate::store::runs::latest_run;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
-use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 
 /// The maximum number of releases to list.
@@ -40,11 +41,15 @@ pub(super) async fn upload_artifact(
 ) -> RpcResult<api::Artifact> {
     let caller = caller(&request)?;
     require_any_role(cluster, &caller, "upload artifacts").await?;
-    let artifact = cluster
-        .artifacts
-        .store(request.into_inner().archive, &caller.name, None)
-        .await?;
-    Ok(Response::new(artifact))
+    let request = request.into_inner();
+
+    let upload = Upload {
+        archive: request.archive,
+        environment: &or_default(request.environment),
+        caller: &caller,
+        builder: None,
+    };
+    cluster.artifacts.store(upload).await.map(Response::new)
 }
 
 /// Rejects callers without any role.
@@ -76,13 +81,8 @@ pub(super) async fn require_reader(
     deployment: &Deployment,
 ) -> Result<(), Status> {
     let mut denial = None;
-    for herd in deployment
-        .scenarios
-        .values()
-        .map(|deployed| &deployed.herd)
-        .collect::<BTreeSet<_>>()
-    {
-        match cluster.auth.decide(caller, Permission::ReadRuns, herd)? {
+    for herd in deployment.herds() {
+        match cluster.auth.decide(caller, Permission::ReadRuns, &herd)? {
             Ok(_) => return Ok(()),
             Err(reason) => denial = Some(reason),
         }
@@ -145,13 +145,14 @@ pub(super) async fn list_scenarios(
     let barn = &cluster.barn;
     barn.catch_up().await?;
 
+    let access = cluster.auth.access(&caller)?;
     let mut scenarios = Vec::new();
     for deployment in DEPLOYMENTS.values(barn)? {
         if !workspace.is_empty() && deployment.workspace != workspace {
             continue;
         }
         for (name, deployed) in &deployment.scenarios {
-            if !is_allowed(cluster, &caller, Permission::ReadRuns, &deployed.herd)? {
+            if !access.allows(Permission::ReadRuns, &deployment.herd(&deployed.herd)) {
                 continue;
             }
 
@@ -183,7 +184,7 @@ pub(super) fn is_allowed(
     cluster: &Cluster,
     caller: &Caller,
     permission: Permission,
-    herd: &str,
+    herd: &HerdId,
 ) -> Result<bool, Status> {
     Ok(cluster.auth.decide(caller, permission, herd)?.is_ok())
 }

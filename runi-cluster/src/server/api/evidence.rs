@@ -30,14 +30,14 @@ pub(super) async fn collect_evidence(
 
     cluster.barn.catch_up().await?;
     let herd = Some(herd).filter(|herd| !herd.is_empty());
-    match &herd {
+    let access = match &herd {
         Some(herd) => {
             cluster
                 .auth
-                .require(&caller, Permission::ReadAudit, herd)
+                .require_in_any_environment(&caller, Permission::ReadAudit, herd)
                 .await?
         }
-        None if caller.is_admin => {}
+        None if caller.is_admin => cluster.auth.access(&caller)?,
         None => {
             let reason =
                 "only administrators can export evidence for the whole cluster; use `--herd` to \
@@ -48,7 +48,7 @@ pub(super) async fn collect_evidence(
                 .deny(&caller.name, "export evidence", reason)
                 .await);
         }
-    }
+    };
 
     Ok(Response::new(
         gather_evidence(
@@ -56,6 +56,7 @@ pub(super) async fn collect_evidence(
             EvidenceQuery {
                 period,
                 herd,
+                access,
                 personal_data,
             },
             &caller.name,

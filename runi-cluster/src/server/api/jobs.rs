@@ -9,6 +9,7 @@ use crate::scheduling::jobs::{ERASURE, needs};
 use crate::scheduling::runs::new_run;
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use crate::store::runs::RUNS;
 use prost::Message;
 use runi_api::MAX_JOB;
@@ -85,7 +86,10 @@ pub(super) async fn start_job(
             ERASURE,
         ),
     };
-    cluster.auth.require(&caller, permission, &herd).await?;
+    cluster
+        .auth
+        .require(&caller, permission, &deployment.herd(&herd))
+        .await?;
 
     let wanted = Run {
         herd,
@@ -188,7 +192,10 @@ pub(super) async fn get_job(
             "the job `{id}` does not exist, or was started by another account"
         ))
     })?;
-    cluster.auth.require(&caller, permission, &run.herd).await?;
+    cluster
+        .auth
+        .require(&caller, permission, &HerdId::of(&run))
+        .await?;
     Ok(Response::new(api::JobStatus {
         output: cluster.runs.job_output(&run)?,
         run: Some(run),

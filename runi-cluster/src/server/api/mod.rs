@@ -16,6 +16,7 @@ mod nodes;
 mod overrides;
 mod pages;
 pub(super) mod plans;
+mod policies;
 mod repositories;
 mod runs;
 mod schedules;

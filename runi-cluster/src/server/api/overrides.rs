@@ -3,12 +3,13 @@
 use super::deployments::{is_allowed, not_deployed, or_default, require_reader};
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herd;
 use crate::deploy::approvals::{ApprovalStatus, ChangeRequest, record_approved};
 use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::deploy::overrides::{active, check_limits, overrides_key};
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use crate::util::DAY;
 use prost_types::Timestamp;
 use runi_api::v1::{self as api, Override, Overrides};
@@ -71,7 +72,8 @@ pub(super) fn visible_overrides(
     let mut visible = Vec::new();
     for mut one in active(&cluster.barn, workspace, environment)?.0 {
         one.herds.retain(|herd| {
-            is_allowed(cluster, caller, Permission::ReadRuns, herd).unwrap_or(false)
+            let herd = HerdId::new(herd, environment);
+            is_allowed(cluster, caller, Permission::ReadRuns, &herd).unwrap_or(false)
         });
         if !one.herds.is_empty() {
             visible.push(one);
@@ -88,11 +90,7 @@ async fn require_developer(
     deployment: &Deployment,
 ) -> Result<(), Status> {
     require_reader(cluster, caller, deployment).await?;
-    let herds: BTreeSet<&String> = deployment
-        .scenarios
-        .values()
-        .map(|deployed| &deployed.herd)
-        .collect();
+    let herds = deployment.herds();
     let first = |permission| {
         herds
             .iter()
@@ -118,9 +116,9 @@ fn redact_error(
     caller: &Caller,
 ) -> Status {
     let reads_all = deployment
-        .scenarios
-        .values()
-        .all(|one| is_allowed(cluster, caller, Permission::ReadRuns, &one.herd).unwrap_or(false));
+        .herds()
+        .iter()
+        .all(|herd| is_allowed(cluster, caller, Permission::ReadRuns, herd).unwrap_or(false));
     if reads_all
         || !matches!(
             error.code(),
@@ -167,7 +165,13 @@ async fn affected_herds(
 
     let deployed = deployment.scenarios.get(&new.scenario);
     let deployed = deployed.filter(|deployed| {
-        is_allowed(cluster, caller, Permission::ReadRuns, &deployed.herd).unwrap_or(false)
+        is_allowed(
+            cluster,
+            caller,
+            Permission::ReadRuns,
+            &deployment.herd(&deployed.herd),
+        )
+        .unwrap_or(false)
     });
     let deployed = deployed.ok_or_else(|| {
         Status::not_found(format!(
@@ -176,13 +180,8 @@ async fn affected_herds(
         ))
     })?;
 
-    let herd = find_herd(&cluster.barn, &deployed.herd)?;
-    check_limits(
-        deployed,
-        &new.scenario,
-        &all,
-        herd.as_ref().map(|stored| &stored.herd),
-    )?;
+    let herd = find_herd(&cluster.barn, &deployment.herd(&deployed.herd))?;
+    check_limits(deployed, &new.scenario, &all, herd.as_ref())?;
     Ok(BTreeSet::from([deployed.herd.clone()]))
 }
 
@@ -225,7 +224,8 @@ pub(super) async fn set_override(
     new.herds = herds.iter().cloned().collect();
     // The herds of the replaced override are affected too.
     herds.extend(replaced.iter().flat_map(|replaced| replaced.herds.clone()));
-    for herd in &herds {
+    let ids: Vec<HerdId> = herds.iter().map(|herd| deployment.herd(herd)).collect();
+    for herd in &ids {
         cluster
             .auth
             .require(&caller, Permission::ApplyScenarios, herd)
@@ -266,8 +266,7 @@ pub(super) async fn set_override(
         }
     };
 
-    let transaction =
-        record_approved(transaction, herds, &demands, &caller.name, &action, &detail)?;
+    let transaction = record_approved(transaction, ids, &demands, &caller.name, &action, &detail)?;
     if cluster.barn.commit(transaction).await?.committed {
         Ok(Response::new(new))
     } else {
@@ -360,7 +359,9 @@ pub(super) async fn remove_override(
         ))
     })?);
 
-    for herd in &removed.herds {
+    let herds = removed.herds.iter();
+    let herds: Vec<HerdId> = herds.map(|herd| HerdId::new(herd, &environment)).collect();
+    for herd in &herds {
         cluster
             .auth
             .require(&caller, Permission::ApplyScenarios, herd)
@@ -393,14 +394,7 @@ pub(super) async fn remove_override(
         .require(&key, revision)
         .put(&key, &Overrides { overrides });
     let action = format!("removed the override of `{name}` for `{workspace}` in `{environment}`");
-    let transaction = record_approved(
-        transaction,
-        removed.herds.clone(),
-        &[],
-        &caller.name,
-        &action,
-        "",
-    )?;
+    let transaction = record_approved(transaction, herds, &[], &caller.name, &action, "")?;
 
     if cluster.barn.commit(transaction).await?.committed {
         Ok(Response::new(removed))

@@ -1,5 +1,6 @@
 //! Dashboard pages. Each shows only what the API would return to the same caller.
 
+use super::catalog::herd_of;
 use super::catalog::{current_catalogs, herds_with, visible_dataset};
 use super::cost::get_cost;
 use super::deployments::is_allowed;
@@ -7,12 +8,13 @@ use super::nodes::get_status;
 use super::runs::{list_runs, visible_run};
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::{HERDS, StoredHerd};
+use crate::auth::herds::deployed_herds;
 use crate::catalog::deliveries::outcomes;
 use crate::catalog::metadata;
 use crate::deploy::overrides::{variables, variables_of};
 use crate::scheduling::schedules;
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use crate::store::runs::{active_runs, reserved};
 use crate::util::{blocking, seconds_now};
 use runi_api::v1::get_cost_request::Level;
@@ -38,8 +40,8 @@ struct DashboardView {
     caller: Caller,
     catalogs: Vec<Arc<Catalog>>,
     /// The herds whose catalogs, and whose runs, the caller may read.
-    datasets: BTreeSet<String>,
-    runs: BTreeSet<String>,
+    datasets: BTreeSet<HerdId>,
+    runs: BTreeSet<HerdId>,
 }
 
 pub(super) async fn get_page(
@@ -84,7 +86,7 @@ impl DashboardView {
         let site = PageContext {
             viewer: Some(&self.caller.name),
             now: SystemTime::now(),
-            shows: &|herd| self.datasets.contains(herd),
+            shows: &|catalog, dataset| self.datasets.contains(&herd_of(catalog, dataset)),
         };
         let rendered = match PageName::parse(name) {
             Some(name) => self.render(&site, name, query).await,
@@ -152,11 +154,15 @@ impl DashboardView {
                 let is_own = |catalog: &&Arc<Catalog>| {
                     catalog.workspace == run.workspace && catalog.environment == run.environment
                 };
-                let examples =
-                    match is_allowed(cluster, &self.caller, Permission::ReadRows, &run.herd)? {
-                        true => metadata::examples(&cluster.barn, &run)?,
-                        false => Vec::new(),
-                    };
+                let examples = match is_allowed(
+                    cluster,
+                    &self.caller,
+                    Permission::ReadRows,
+                    &HerdId::of(&run),
+                )? {
+                    true => metadata::examples(&cluster.barn, &run)?,
+                    false => Vec::new(),
+                };
 
                 // With different variables, the run may have written locations other than those in
                 // the catalog.
@@ -205,10 +211,11 @@ impl DashboardView {
     fn outcomes(&self) -> Result<HashMap<&str, RunOutcomes>, Status> {
         let mut outcomes = outcomes(&self.cluster.barn, &self.catalogs)?;
         for outcome in outcomes.values_mut() {
-            outcome.is_hidden = outcome
-                .last
-                .as_ref()
-                .is_some_and(|last| !self.runs.contains(&last.herd));
+            outcome.is_hidden = outcome.last.as_ref().is_some_and(|last| {
+                !self
+                    .runs
+                    .contains(&HerdId::new(&last.herd, &last.environment))
+            });
         }
 
         let now = seconds_now();
@@ -245,7 +252,7 @@ impl DashboardView {
                 catalog
                     .datasets
                     .iter()
-                    .filter(|dataset| self.datasets.contains(&dataset.herd))
+                    .filter(|dataset| self.datasets.contains(&herd_of(catalog, dataset)))
                     .map(|dataset| DatasetRow {
                         catalog,
                         dataset,
@@ -264,7 +271,7 @@ impl DashboardView {
         let unknown = RunOutcomes::default();
         let outcome = |dataset: &Dataset| outcomes.get(dataset.id.as_str()).unwrap_or(&unknown);
 
-        let runs = if self.runs.contains(&dataset.herd) {
+        let runs = if self.runs.contains(&herd_of(catalog, dataset)) {
             RUNS_OF_DATASET
         } else {
             0
@@ -287,55 +294,37 @@ impl DashboardView {
 
     fn herds(&self) -> Result<Vec<HerdRow>, Status> {
         let barn = &self.cluster.barn;
-        // The default herd is not declared in any file.
-        let mut rows: BTreeMap<String, HerdRow> = self
-            .runs
-            .iter()
-            .map(|name| {
-                (
-                    name.clone(),
-                    HerdRow {
-                        name: name.clone(),
-                        ..HerdRow::default()
-                    },
-                )
-            })
-            .collect();
+        let access = self.cluster.auth.access(&self.caller)?;
+        let mut rows = BTreeMap::new();
 
-        for StoredHerd { herd, .. } in HERDS.values(barn)? {
-            if is_allowed(
-                &self.cluster,
-                &self.caller,
-                Permission::ReadRuns,
-                &herd.name,
-            )? {
-                let cpu_milli = herd.quotas.cpu_milli.unwrap_or_default();
-                let memory = herd.quotas.memory_bytes.unwrap_or_default();
-                let roles = herd
-                    .roles
-                    .into_iter()
-                    .map(|(name, role)| (name, role.members))
-                    .collect();
-                let quotas = Resources {
-                    cpu_milli,
-                    memory,
-                    io: 0,
-                };
-                rows.insert(
-                    herd.name.clone(),
-                    HerdRow {
-                        name: herd.name,
-                        doc: herd.doc,
-                        roles,
-                        quotas,
-                        ..HerdRow::default()
-                    },
-                );
+        for (id, deployed) in deployed_herds(barn)? {
+            let is_in_use = deployed.declared.is_some() || self.runs.contains(&id);
+            if !is_in_use || !access.allows(Permission::ReadRuns, &id) {
+                continue;
             }
+
+            let herd = deployed.declared.unwrap_or_default();
+            let roles = herd.roles.into_iter();
+            let row = HerdRow {
+                name: id.name().to_owned(),
+                environment: id.environment().to_owned(),
+                doc: herd.doc,
+                roles: roles
+                    .filter(|(_, role)| role.applies_in(id.environment()))
+                    .map(|(name, role)| (name, role.members))
+                    .collect(),
+                quotas: Resources {
+                    cpu_milli: herd.quotas.cpu_milli.unwrap_or_default(),
+                    memory: herd.quotas.memory_bytes.unwrap_or_default(),
+                    io: 0,
+                },
+                ..HerdRow::default()
+            };
+            rows.insert(id, row);
         }
 
         for (run, _) in active_runs(barn)? {
-            let Some(row) = rows.get_mut(&run.herd) else {
+            let Some(row) = rows.get_mut(&HerdId::of(&run)) else {
                 continue;
             };
             if run.state() == State::Running {

@@ -1,22 +1,23 @@
 //! Compares an artifact with the current deployment.
 
 use super::approvals::required_approvals;
-use super::deployments::{is_allowed, or_default, require_any_role, require_reader};
+use super::deployments::{or_default, require_any_role, require_reader};
 use super::overrides::visible_overrides;
-use super::warnings::missing_secrets;
+use super::warnings::{missing_secrets, withheld_access};
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::HERDS;
+use crate::auth::herds::{DeployedHerd, deployed_herd};
 use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment, deployment_key};
-use crate::deploy::drift::{self, undeclared_herds};
+use crate::deploy::drift;
+use crate::deploy::herds::{HerdUpdate, herds_of};
+use crate::deploy::policy::{self, policy_key};
 use crate::server::cluster::Cluster;
-use crate::store::BarnError;
-use crate::store::table::TableRow;
+use crate::store::keys::HerdId;
 use crate::util::blocking;
 use runi_api::v1::action::Kind;
-use runi_api::v1::{self as api, Action};
+use runi_api::v1::{self as api, Action, MakePlanRequest};
 use runi_lang::workspace::Permission;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tonic::{Request, Status};
 
 /// The difference between an artifact and the current deployment.
@@ -24,130 +25,181 @@ pub(super) struct PlanComparison {
     pub declared: DeclaredState,
     pub previous: Option<Deployment>,
     pub plan: api::Plan,
-    /// The permissions that applying the plan requires, by herd.
-    pub needs: BTreeSet<(String, Permission)>,
-    /// The revisions of the herds that are declared or removed.
-    pub revisions: BTreeMap<String, u64>,
+    /// The permissions that applying the plan requires.
+    pub needs: BTreeSet<(HerdId, Permission)>,
+    pub herds: Vec<HerdUpdate>,
+    /// The revision of the policy that the artifact satisfies. 0 if there is none.
+    pub policy_revision: u64,
 }
 
 pub(crate) async fn make_plan(
     cluster: &Cluster,
-    request: Request<api::MakePlanRequest>,
+    request: Request<MakePlanRequest>,
 ) -> RpcResult<api::Plan> {
     let caller = caller(&request)?;
     require_any_role(cluster, &caller, "create plans").await?;
-    let api::MakePlanRequest {
-        artifact,
-        environment,
-        keep_drift,
-    } = request.into_inner();
-    let environment = or_default(environment);
+    let mut request = request.into_inner();
+    request.environment = or_default(request.environment);
 
     cluster.barn.catch_up().await?;
-    if let Some((deployment, plan)) =
-        plan_if_unchanged(cluster, &artifact, &environment, keep_drift)?
-    {
+    if let Some((deployment, plan)) = plan_if_unchanged(cluster, &request)? {
         require_reader(cluster, &caller, &deployment).await?;
-        return redact_plan(cluster, plan, &deployment, &caller);
+        let mut herds = Vec::new();
+        for id in herds_of(
+            &cluster.barn,
+            &deployment.workspace,
+            &deployment.environment,
+        )? {
+            herds.extend(deployed_herd(&cluster.barn, &id)?.map(|herd| (id, herd)));
+        }
+        return respond(cluster, plan, &deployment, &herds, &caller);
     }
 
     let PlanComparison {
         declared,
         previous,
         mut plan,
+        herds,
         ..
-    } = compare(cluster, &artifact, &environment, keep_drift).await?;
-    require_reader(cluster, &caller, &declared.deployment).await?;
-
-    // Anyone can reuse another workspace's name, and the plan would reveal that workspace's
-    // scenarios.
-    let key = deployment_key(&declared.deployment.workspace, &environment);
-    if let Some((stored, _)) = key.get(&cluster.barn)? {
-        require_reader(cluster, &caller, &stored).await?;
-    }
-
+    } = compare(cluster, &caller, &request).await?;
     cluster
         .artifacts
         .check_overrides(&declared.deployment, previous.as_ref())
         .await?;
+
     plan.demands = required_approvals(cluster, &plan, previous.as_ref())?;
-    redact_plan(cluster, plan, &declared.deployment, &caller)
+    let herds: Vec<_> = herds.into_iter().map(|it| (it.id, it.after)).collect();
+    respond(cluster, plan, &declared.deployment, &herds, &caller)
 }
 
-/// Compares an uploaded artifact with the current deployment.
+/// Compares an uploaded artifact with the current deployment, and enforces the environment's policy.
+/// Plans, applies, rollbacks and GitOps all come through here.
 pub(super) async fn compare(
     cluster: &Cluster,
-    artifact: &str,
-    environment: &str,
-    keep_drift: bool,
+    caller: &Caller,
+    request: &MakePlanRequest,
 ) -> Result<PlanComparison, Status> {
-    let (opened, _directory) = cluster.artifacts.open(artifact).await?;
-    let name = environment.to_owned();
-    // This is slow for large workspaces.
-    let read = move || {
-        DeclaredState::from_artifact(&opened, &name)
-            .map_err(|error| Status::invalid_argument(error.to_string()))
-    };
-    let declared = blocking(read).await?;
-    let declared = declared.ok_or_else(|| {
-        Status::not_found(format!("the workspace has no environment `{environment}`"))
-    })?;
-
+    let declared = read_declared(cluster, &request.artifact, &request.environment).await?;
     let desired = &declared.deployment;
-    if let Some(reason) = desired
+    let key = deployment_key(&desired.workspace, &desired.environment);
+    let (previous, revision) = key.get(&cluster.barn)?.unzip();
+
+    // Anyone can reuse another workspace's name, and the plan would reveal that workspace's
+    // scenarios.
+    for deployment in [desired].into_iter().chain(&previous) {
+        require_reader(cluster, caller, deployment).await?;
+    }
+
+    let policy_revision =
+        enforce_policy(cluster, caller, desired, previous.as_ref(), request).await?;
+    let obstacle = desired
         .foreign_secret()
         .or_else(|| declared.obstacle.clone())
-    {
+        .or_else(|| desired.renamed_stream(previous.as_ref()?));
+    if let Some(reason) = obstacle {
         return Err(Status::failed_precondition(reason));
     }
 
-    let previous = deployment_key(&desired.workspace, environment).get(&cluster.barn)?;
-    let (previous, revision) =
-        previous.map_or((None, 0), |(previous, revision)| (Some(previous), revision));
-    if let Some(reason) = previous
-        .as_ref()
-        .and_then(|previous| desired.renamed_stream(previous))
-    {
-        return Err(Status::failed_precondition(reason));
-    }
-
-    let mut plan = scenario_plan(cluster, desired, previous.as_ref(), revision, keep_drift)?;
-    let mut revisions = BTreeMap::new();
+    let revision = revision.unwrap_or(0);
+    let mut plan = scenario_plan(cluster, desired, previous.as_ref(), revision, request)?;
+    let herds = HerdUpdate::plan(&cluster.barn, &declared)?;
     plan.actions
-        .extend(herd_actions(cluster, &declared, &mut revisions)?);
+        .extend(herds.iter().filter_map(HerdUpdate::action));
 
-    // Moving a scenario requires permission in both herds.
-    let moved = previous
-        .iter()
-        .flat_map(|previous| &previous.scenarios)
-        .filter(|(name, before)| {
-            desired
-                .scenarios
-                .get(*name)
-                .is_some_and(|deployed| deployed.herd != before.herd)
-        });
-    let moved = moved.map(|(_, before)| (before.herd.clone(), Permission::ApplyScenarios));
-    let needed = |action: &Action| {
-        if action.scenario.is_empty() {
-            Permission::ApplyHerd
-        } else {
-            Permission::ApplyScenarios
-        }
-    };
-    let needs = plan
-        .actions
-        .iter()
-        .map(|action| (action.herd.clone(), needed(action)))
-        .chain(moved)
-        .collect();
+    // Under a policy, it matters which digest runs, even if it has the same scenarios.
+    let is_new_digest = previous.as_ref().map(|it| &it.artifact) != Some(&desired.artifact);
+    if policy_revision > 0 && is_new_digest && plan.actions.is_empty() {
+        plan.actions
+            .extend(desired.herds().iter().map(|herd| Action {
+                kind: Kind::Release.into(),
+                scenario: String::new(),
+                herd: herd.name().to_owned(),
+            }));
+    }
 
     Ok(PlanComparison {
+        needs: needed_permissions(&plan, desired, previous.as_ref()),
         declared,
         previous,
         plan,
-        needs,
-        revisions,
+        herds,
+        policy_revision,
     })
+}
+
+async fn read_declared(
+    cluster: &Cluster,
+    artifact: &str,
+    environment: &str,
+) -> Result<DeclaredState, Status> {
+    let (opened, _directory) = cluster.artifacts.open(artifact).await?;
+    let name = environment.to_owned();
+
+    // This is slow for large workspaces.
+    let declared = blocking(move || {
+        DeclaredState::from_artifact(&opened, &name)
+            .map_err(|error| Status::invalid_argument(error.to_string()))
+    });
+    declared.await?.ok_or_else(|| {
+        Status::not_found(format!("the workspace has no environment `{environment}`"))
+    })
+}
+
+/// Rejects and audits an artifact that the environment's policy does not accept. Returns the
+/// revision of the policy, or 0.
+async fn enforce_policy(
+    cluster: &Cluster,
+    caller: &Caller,
+    desired: &Deployment,
+    previous: Option<&Deployment>,
+    request: &MakePlanRequest,
+) -> Result<u64, Status> {
+    let Some((policy, revision)) = policy_key(&desired.environment).get(&cluster.barn)? else {
+        return Ok(0);
+    };
+
+    let mut reason = cluster
+        .artifacts
+        .violation(&desired.artifact, &policy)
+        .await?;
+    if let Some(previous) = previous.filter(|_| reason.is_none()) {
+        reason = policy::downgrade(&cluster.barn, desired, previous, request.rollback)?;
+    }
+    let Some(reason) = reason else {
+        return Ok(revision);
+    };
+
+    let action = format!(
+        "deploy {} of `{}` in `{}`",
+        desired.artifact, desired.workspace, desired.environment
+    );
+    let readers = desired.herds().into_iter().map(|id| (id, None)).collect();
+    let denied = cluster
+        .auth
+        .deny_for(readers, &caller.name, &action, reason);
+    Err(denied.await)
+}
+
+fn needed_permissions(
+    plan: &api::Plan,
+    desired: &Deployment,
+    previous: Option<&Deployment>,
+) -> BTreeSet<(HerdId, Permission)> {
+    let mut needs = BTreeSet::new();
+    for action in &plan.actions {
+        let permission = if action.scenario.is_empty() && action.kind() != Kind::Release {
+            Permission::ApplyHerd
+        } else {
+            Permission::ApplyScenarios
+        };
+        needs.insert((desired.herd(&action.herd), permission));
+
+        // Moving a scenario requires permission in both herds.
+        if let Some(before) = previous.and_then(|it| it.scenarios.get(&action.scenario)) {
+            needs.insert((desired.herd(&before.herd), permission));
+        }
+    }
+    needs
 }
 
 /// The actions for a deployment's scenarios.
@@ -156,120 +208,66 @@ fn scenario_plan(
     desired: &Deployment,
     previous: Option<&Deployment>,
     revision: u64,
-    keep_drift: bool,
+    request: &MakePlanRequest,
 ) -> Result<api::Plan, Status> {
-    let drifted = if keep_drift {
+    let drifted = if request.keep_drift {
         BTreeSet::new()
     } else {
         drift::drifted(&cluster.barn, desired)?
     };
     Ok(api::Plan {
-        keep_drift,
+        keep_drift: request.keep_drift,
+        rollback: request.rollback,
         ..desired.plan(previous, revision, &drifted)
     })
 }
 
-/// A fast path that plans an already deployed artifact without opening it. `None` if anything may
-/// have changed.
+/// A fast path that plans an already deployed artifact without opening it. `None` if another one is
+/// deployed, or if a policy has to be checked.
 fn plan_if_unchanged(
     cluster: &Cluster,
-    artifact: &str,
-    environment: &str,
-    keep_drift: bool,
+    request: &MakePlanRequest,
 ) -> Result<Option<(Deployment, api::Plan)>, Status> {
-    let entries = DEPLOYMENTS.rows(&cluster.barn)?;
-    let read = |entry: &TableRow<Deployment>| Ok((entry.decode()?, entry.revision));
-    let deployments = entries
-        .iter()
-        .map(read)
-        .collect::<Result<Vec<_>, BarnError>>()?;
-
-    let own = deployments
-        .iter()
-        .find(|(previous, _)| previous.artifact == artifact && previous.environment == environment);
-    let Some((previous, revision)) = own else {
-        return Ok(None);
-    };
-
-    // All environments share the herds, and other artifacts may have changed them.
-    if deployments
-        .iter()
-        .any(|(other, _)| other.workspace == previous.workspace && other.artifact != artifact)
+    if policy_key(&request.environment)
+        .row(&cluster.barn)?
+        .is_some()
     {
         return Ok(None);
     }
 
-    Ok(Some((
-        previous.clone(),
-        scenario_plan(cluster, previous, Some(previous), *revision, keep_drift)?,
-    )))
+    for row in DEPLOYMENTS.rows(&cluster.barn)? {
+        let current = row.decode()?;
+        if current.artifact == request.artifact && current.environment == request.environment {
+            let plan = scenario_plan(cluster, &current, Some(&current), row.revision, request)?;
+            return Ok(Some((current, plan)));
+        }
+    }
+    Ok(None)
 }
 
-/// The actions for added, changed and removed herds.
-fn herd_actions(
-    cluster: &Cluster,
-    declared: &DeclaredState,
-    revisions: &mut BTreeMap<String, u64>,
-) -> Result<Vec<Action>, Status> {
-    let mut actions = Vec::new();
-    for (name, herd) in &declared.herds {
-        let previous = HERDS.get(&cluster.barn, name)?;
-        revisions.insert(
-            name.clone(),
-            previous.as_ref().map_or(0, |(_, revision)| *revision),
-        );
-
-        let kind = match previous.map(|(previous, _)| previous) {
-            None => Kind::Add,
-            Some(previous) if previous.workspace != declared.deployment.workspace => {
-                let message = format!(
-                    "the herd `{name}` belongs to the workspace `{}`; use another name",
-                    previous.workspace
-                );
-                return Err(Status::failed_precondition(message));
-            }
-            Some(previous) if previous.herd != *herd => Kind::Change,
-            Some(_) => continue,
-        };
-        actions.push(Action {
-            kind: kind.into(),
-            scenario: String::new(),
-            herd: name.clone(),
-        });
-    }
-
-    for (herd, revision) in undeclared_herds(&cluster.barn, declared)? {
-        revisions.insert(herd.clone(), revision);
-        actions.push(Action {
-            kind: Kind::Remove.into(),
-            scenario: String::new(),
-            herd,
-        });
-    }
-    Ok(actions)
-}
-
-/// Hides the names of scenarios that the caller may not see. It cannot apply such a plan anyway.
-fn redact_plan(
+/// Adds the warnings, and hides the names of scenarios that the caller may not see. It cannot apply
+/// such a plan anyway.
+fn respond(
     cluster: &Cluster,
     mut plan: api::Plan,
     deployment: &Deployment,
+    herds: &[(HerdId, DeployedHerd)],
     caller: &Caller,
 ) -> RpcResult<api::Plan> {
-    let herds: BTreeSet<String> = plan
-        .actions
-        .iter()
-        .map(|action| action.herd.clone())
-        .collect();
-    for herd in herds {
-        if !is_allowed(cluster, caller, Permission::ReadRuns, &herd)? {
-            let hidden = plan
-                .actions
-                .iter_mut()
-                .filter(|action| action.herd == herd && !action.scenario.is_empty());
-            hidden.for_each(|action| "(hidden)".clone_into(&mut action.scenario));
+    let access = cluster.auth.access(caller)?;
+    for action in &mut plan.actions {
+        let is_visible = access.allows(Permission::ReadRuns, &deployment.herd(&action.herd));
+        if !is_visible && !action.scenario.is_empty() {
+            "(hidden)".clone_into(&mut action.scenario);
         }
     }
     plan.overrides = visible_overrides(cluster, &plan.workspace, &plan.environment, caller)?;
-    Ok(missing_secrets(cluster, caller, deployment)?.attach_to(plan))
+
+    let mut warnings = missing_secrets(cluster, caller, deployment)?;
+    for (id, herd) in herds {
+        if access.allows(Permission::ReadRuns, id) {
+            warnings.extend(withheld_access(id, herd));
+        }
+    }
+    Ok(warnings.attach_to(plan))
 }

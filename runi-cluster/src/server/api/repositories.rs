@@ -2,18 +2,18 @@
 
 use super::accounts::require_admin;
 use super::deployments::{is_allowed, or_default};
+use super::warnings::ResponseWarnings;
 use super::{RpcResult, caller};
 use crate::auth::accounts::ACCOUNTS;
 use crate::auth::audit::{AuditReaders, record_for};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::{HERDS, StoredHerd};
-use crate::auth::secrets::secret_key;
-use crate::deploy::deployment::deployment_key;
-use crate::deploy::drift::retired;
+use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::deploy::git::{REPOSITORIES, check_settings, repository_key};
+use crate::deploy::herds::herds_of;
 use crate::server::cluster::Cluster;
 use crate::server::gitops::short;
 use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use crate::util::invalid_argument;
 use runi_api::v1::{self as api, Progress, Repository};
 use runi_lang::workspace::Permission;
@@ -33,7 +33,7 @@ fn missing(workspace: &str, environment: &str) -> Status {
     ))
 }
 
-fn readers(herds: BTreeSet<String>) -> AuditReaders {
+fn readers(herds: BTreeSet<HerdId>) -> AuditReaders {
     herds.into_iter().map(|herd| (herd, None)).collect()
 }
 
@@ -53,36 +53,22 @@ fn describe_branch(repository: &Repository) -> String {
 fn herds_of_workspace(
     cluster: &Cluster,
     repository: &Repository,
-) -> Result<BTreeSet<String>, Status> {
+) -> Result<BTreeSet<HerdId>, Status> {
     let Repository {
         workspace,
         environment,
         ..
     } = repository;
-    let stored = HERDS.values(&cluster.barn)?;
-    let is_own = |stored: &StoredHerd| {
-        stored.workspace == *workspace && *stored != retired(workspace, &stored.herd.name)
-    };
-    let mut herds: BTreeSet<String> = stored
-        .into_iter()
-        .filter(is_own)
-        .map(|stored| stored.herd.name)
-        .collect();
+    let mut herds = herds_of(&cluster.barn, workspace, environment)?;
 
     // Scenarios can be in a herd that no file declares.
-    let deployment = deployment_key(workspace, environment).get(&cluster.barn)?;
-    herds.extend(
-        deployment
-            .into_iter()
-            .flat_map(|(deployment, _)| deployment.scenarios.into_values())
-            .map(|deployed| deployed.herd),
-    );
+    let deployment = deployment_key(workspace, environment).value(&cluster.barn)?;
+    herds.extend(deployment.iter().flat_map(Deployment::herds));
 
-    Ok(if herds.is_empty() {
-        BTreeSet::from([slug(workspace)])
-    } else {
-        herds
-    })
+    if herds.is_empty() {
+        herds.insert(HerdId::new(&slug(workspace), environment));
+    }
+    Ok(herds)
 }
 
 /// What a caller may see of a repository. `None` without a role in a herd of its workspace.
@@ -112,14 +98,23 @@ fn visible_repository(
 }
 
 /// Rejects an account or a secret that the cluster cannot use.
-fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Result<(), Status> {
+fn check_account_and_secret(
+    cluster: &Cluster,
+    repository: &Repository,
+) -> Result<ResponseWarnings, Status> {
     let Repository {
         account: name,
         secret,
         ..
     } = repository;
     let next = "`runi cluster auth add gitops --out gitops.json` creates one for `--as gitops`";
+    let mut warnings = ResponseWarnings::default();
     match ACCOUNTS.get(&cluster.barn, name)? {
+        None if name.is_empty() => {
+            return Err(Status::invalid_argument(format!(
+                "name the account whose roles apply to the commits; {next}"
+            )));
+        }
         None => {
             return Err(Status::not_found(format!(
                 "there is no account `{name}`; {next}"
@@ -131,18 +126,24 @@ fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Resul
                 "commits cannot be applied as an account from an identity provider; {next}"
             )));
         }
+        Some((account, _)) if account.is_admin => warnings.extend([format!(
+            "`{name}` is an administrator, so anyone who can push to the branch can claim new \
+             herds; {next}"
+        )]),
         Some(_) => {}
     }
 
     // Do not echo the value, because it may be the password itself.
     let (herd, name) = secret.split_once('/').unwrap_or_default();
-    if !secret.is_empty() && secret_key(herd, name).row(&cluster.barn)?.is_none() {
-        return Err(Status::not_found(
+    let herd = HerdId::new(herd, &repository.environment);
+    if !secret.is_empty() && cluster.secrets.value(&herd, name)?.is_none() {
+        return Err(Status::not_found(format!(
             "the cluster has no secret with this name; create it with `runi cluster secret set \
-             HERD/NAME`",
-        ));
+             HERD/NAME --env {}`",
+            herd.environment()
+        )));
     }
-    Ok(())
+    Ok(warnings)
 }
 
 pub(super) async fn add_repository(
@@ -157,11 +158,6 @@ pub(super) async fn add_repository(
 
     let repository = Repository {
         environment: or_default(requested.environment),
-        account: if requested.account.is_empty() {
-            caller.name.clone()
-        } else {
-            requested.account
-        },
         every: if requested.every == 0 {
             DEFAULT_POLL_SECONDS
         } else {
@@ -177,7 +173,7 @@ pub(super) async fn add_repository(
 
     check_settings(&repository).map_err(invalid_argument)?;
     cluster.barn.catch_up().await?;
-    check_account_and_secret(cluster, &repository)?;
+    let warnings = check_account_and_secret(cluster, &repository)?;
 
     let key = repository_key(&repository.workspace, &repository.environment);
     let transaction = Transaction::default()
@@ -210,7 +206,7 @@ pub(super) async fn add_repository(
     };
     match key.get(&cluster.barn)? {
         Some((existing, _)) if settings(&existing) == settings(&repository) => {
-            Ok(Response::new(existing))
+            Ok(warnings.attach_to(existing))
         }
         Some((existing, _)) => Err(Status::already_exists(format!(
             "the cluster already follows {}; use `runi cluster gitops remove` first",

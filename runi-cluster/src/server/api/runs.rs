@@ -4,13 +4,14 @@ use super::deployments::{is_allowed, not_deployed, or_default, require_reader};
 use super::{IDEMPOTENCY_KEY, RpcResult, caller, traceparent};
 use crate::auth::audit::{only, record_for};
 use crate::auth::caller::Caller;
-use crate::auth::rbac::find_herd;
+use crate::auth::herds::find_herd;
 use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::scheduling::backfill::Backfill;
 use crate::scheduling::decisions::replay;
 use crate::scheduling::run_flags::RunFlags;
 use crate::scheduling::runs::{cancel, new_runs};
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, has_ended, latest_key, log_table, put_run};
 use crate::store::table::{Key, Table};
 use crate::store::{BarnError, KeyEvent, Transaction};
@@ -102,7 +103,7 @@ pub(super) fn visible_run(
 ) -> Result<(Run, u64), Status> {
     let missing = || Status::not_found(format!("there is no run `{id}`"));
     let (run, revision) = RUNS.get(&cluster.barn, id)?.ok_or_else(missing)?;
-    if is_allowed(cluster, caller, Permission::ReadRuns, &run.herd)? {
+    if is_allowed(cluster, caller, Permission::ReadRuns, &HerdId::of(&run))? {
         Ok((run, revision))
     } else {
         Err(missing())
@@ -138,7 +139,7 @@ pub(super) async fn previously_started_runs(
         .iter()
         .filter_map(run)
         .collect::<Result<_, _>>()?;
-    for herd in runs.iter().map(|run| &run.herd).collect::<BTreeSet<_>>() {
+    for herd in &runs.iter().map(HerdId::of).collect::<BTreeSet<_>>() {
         cluster
             .auth
             .require(caller, Permission::ReadRuns, herd)
@@ -221,9 +222,9 @@ pub(super) async fn start_runs(
         .ok_or_else(|| not_deployed(&workspace, &environment))?;
 
     let chosen = select_scenarios(cluster, &caller, &deployment, &scenarios)?;
-    let herds: BTreeSet<&String> = chosen
+    let herds: BTreeSet<HerdId> = chosen
         .iter()
-        .filter_map(|name| Some(&deployment.scenarios.get(name)?.herd))
+        .filter_map(|name| Some(deployment.herd(&deployment.scenarios.get(name)?.herd)))
         .collect();
     if chosen.is_empty() && !deployment.scenarios.is_empty() {
         require_reader(cluster, &caller, &deployment).await?;
@@ -231,7 +232,7 @@ pub(super) async fn start_runs(
     }
 
     let mut declared = BTreeMap::new();
-    for &herd in &herds {
+    for herd in &herds {
         cluster
             .auth
             .require(&caller, Permission::StartRuns, herd)
@@ -242,9 +243,7 @@ pub(super) async fn start_runs(
                 .require(&caller, Permission::ApplyScenarios, herd)
                 .await?;
         }
-        if let Some(stored) = find_herd(&cluster.barn, herd)? {
-            declared.insert(herd.clone(), stored.herd);
-        }
+        declared.extend(find_herd(&cluster.barn, herd)?.map(|found| (herd.name(), found)));
     }
 
     flags.check(&deployment).map_err(invalid_argument)?;
@@ -307,19 +306,13 @@ pub(super) async fn list_runs(
     };
     let revision = cluster.barn.revision()?;
     let (mut runs, mut before) = (Vec::new(), page_token);
-    let mut readable: BTreeMap<String, bool> = BTreeMap::new();
+    let access = cluster.auth.access(&caller)?;
 
     loop {
         let entries = RUNS.rows_before(&cluster.barn, &before, MAX_PAGE)?;
         for entry in &entries {
             let run: Run = entry.decode()?;
-            if !readable.contains_key(&run.herd) {
-                readable.insert(
-                    run.herd.clone(),
-                    is_allowed(cluster, &caller, Permission::ReadRuns, &run.herd)?,
-                );
-            }
-            if is_wanted(&run) && readable.get(&run.herd) == Some(&true) {
+            if is_wanted(&run) && access.allows(Permission::ReadRuns, &HerdId::of(&run)) {
                 if runs.len() == size {
                     return Ok(Response::new(api::ListRunsResponse {
                         runs,
@@ -394,7 +387,7 @@ pub(super) async fn watch_runs(
                         };
                         let can_read = cluster
                             .auth
-                            .decide(&caller, Permission::ReadRuns, &run.herd)?
+                            .decide(&caller, Permission::ReadRuns, &HerdId::of(&run))?
                             .is_ok();
                         if can_read && (workspace.is_empty() || run.workspace == workspace) {
                             runs.push(api::RunChange {
@@ -487,7 +480,11 @@ pub(super) async fn cancel_run(
             .filter(|_| !run.job().is_preview() || run.started_by == caller.name);
         cluster
             .auth
-            .require(&caller, of_job.unwrap_or(Permission::CancelRuns), &run.herd)
+            .require(
+                &caller,
+                of_job.unwrap_or(Permission::CancelRuns),
+                &HerdId::of(&run),
+            )
             .await?;
 
         if run.following.is_some() {
@@ -506,7 +503,8 @@ pub(super) async fn cancel_run(
             &run,
         );
         let action = format!("cancelled the run {id} of `{}`", run.scenario);
-        let mut transaction = record_for(only(&run.herd), transaction, &caller.name, action)?;
+        let mut transaction =
+            record_for(only(&HerdId::of(&run)), transaction, &caller.name, action)?;
         if has_ended(&run) && run.job().is_some() {
             transaction = cluster.runs.end_job(transaction, &run, None)?;
         }
@@ -536,7 +534,7 @@ pub(super) async fn read_log(
         .require(
             &caller,
             Permission::ReadLogs,
-            &visible_run(cluster, &id, &caller)?.0.herd,
+            &HerdId::of(&visible_run(cluster, &id, &caller)?.0),
         )
         .await?;
 
@@ -562,7 +560,7 @@ pub(super) async fn read_log(
                     let (run, _) = visible_run(&cluster, &id, &caller)?;
                     cluster
                         .auth
-                        .require(&caller, Permission::ReadLogs, &run.herd)
+                        .require(&caller, Permission::ReadLogs, &HerdId::of(&run))
                         .await?;
 
                     let has_ended = !follow || has_ended(&run);
@@ -606,7 +604,13 @@ fn select_scenarios(
 
     if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
         let visible = deployment.scenarios.iter().filter(|(_, known)| {
-            is_allowed(cluster, caller, Permission::ReadRuns, &known.herd).unwrap_or(false)
+            is_allowed(
+                cluster,
+                caller,
+                Permission::ReadRuns,
+                &deployment.herd(&known.herd),
+            )
+            .unwrap_or(false)
         });
         let near = nearest(unknown, visible.map(|(name, _)| name.as_str()));
         let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
@@ -663,7 +667,7 @@ fn audit_start(
         .iter()
         .map(|herd| {
             (
-                (*herd).clone(),
+                deployment.herd(herd),
                 (herds.len() > 1).then(|| action(Some(herd))),
             )
         })

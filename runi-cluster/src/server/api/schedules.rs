@@ -10,11 +10,12 @@ use crate::scheduling::schedules::{ScheduleState, describe, schedule_table};
 use crate::scheduling::streams;
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use crate::util::seconds_now;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
 pub(super) async fn list_schedules(
@@ -34,15 +35,11 @@ pub(super) async fn list_schedules(
         }
     }
 
-    for herd in schedules
-        .iter()
-        .map(|schedule| schedule.herd.clone())
-        .collect::<BTreeSet<_>>()
-    {
-        if !is_allowed(cluster, &caller, Permission::ReadRuns, &herd)? {
-            schedules.retain(|schedule| schedule.herd != herd);
-        }
-    }
+    let access = cluster.auth.access(&caller)?;
+    schedules.retain(|schedule| {
+        let herd = HerdId::new(&schedule.herd, &schedule.environment);
+        access.allows(Permission::ReadRuns, &herd)
+    });
     Ok(Response::new(api::ListSchedulesResponse { schedules }))
 }
 
@@ -82,7 +79,11 @@ pub(super) async fn pause_schedules(
         for (name, deployed) in &chosen {
             cluster
                 .auth
-                .require(&caller, Permission::PauseSchedules, &deployed.herd)
+                .require(
+                    &caller,
+                    Permission::PauseSchedules,
+                    &deployment.herd(&deployed.herd),
+                )
                 .await?;
             let Some(schedule) = &deployed.schedule else {
                 let key = paused_key(&workspace, &environment, name);
@@ -122,7 +123,7 @@ pub(super) async fn pause_schedules(
         // A herd must not learn which scenarios the others have.
         let readers = changed
             .iter()
-            .map(|(herd, names)| ((*herd).clone(), Some(action(names))))
+            .map(|(herd, names)| (deployment.herd(herd), Some(action(names))))
             .collect();
         let all: Vec<&str> = changed.into_values().flatten().collect();
         let transaction = record_for(readers, transaction, &caller.name, action(&all))?;
@@ -147,7 +148,12 @@ fn pausable<'d>(
     let mut chosen = BTreeMap::new();
     for (name, deployed) in &deployment.scenarios {
         if (deployed.schedule.is_some() || deployed.is_service())
-            && is_allowed(cluster, caller, Permission::ReadRuns, &deployed.herd)?
+            && is_allowed(
+                cluster,
+                caller,
+                Permission::ReadRuns,
+                &deployment.herd(&deployed.herd),
+            )?
         {
             chosen.insert(name, deployed);
         }

@@ -1,25 +1,42 @@
 //! Secrets of herds. No call returns their values.
 
-use super::deployments::is_allowed;
+use super::deployments::or_default;
 use super::warnings::unknown_herds;
 use super::{RpcResult, caller};
+use crate::auth::caller::Caller;
 use crate::auth::secrets::SecretChange;
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
+use runi_model::name::slug;
 use tonic::{Request, Response, Status};
+
+/// Authorizes a change, and makes it.
+async fn change(
+    cluster: &Cluster,
+    caller: &Caller,
+    herd: &HerdId,
+    name: &str,
+    change: SecretChange<'_>,
+    force: bool,
+) -> Result<api::Secret, Status> {
+    let auth = &cluster.auth;
+    auth.require(caller, Permission::WriteSecrets, herd).await?;
+
+    cluster.barn.catch_up().await?;
+    let secrets = &cluster.secrets;
+    secrets
+        .change(herd, name, change, force, &caller.name)
+        .await
+}
 
 pub(super) async fn set_secret(
     cluster: &Cluster,
     request: Request<api::SetSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
-    let api::SetSecretRequest {
-        herd,
-        name,
-        value,
-        force,
-    } = request.into_inner();
+    let request = request.into_inner();
 
     let is_name = |text: &str| {
         !text.is_empty()
@@ -27,24 +44,20 @@ pub(super) async fn set_secret(
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_.#".contains(c))
     };
-    if !is_name(&herd) || !is_name(&name) || value.is_empty() {
+    if !is_name(&request.herd) || !is_name(&request.name) || request.value.is_empty() {
         return Err(Status::invalid_argument(
             "a secret needs a herd, a value, and a name that consists of letters, digits, `-`, \
              `_` and `.`",
         ));
     }
 
-    cluster
-        .auth
-        .require(&caller, Permission::WriteSecrets, &herd)
-        .await?;
-    let secret = cluster
-        .secrets
-        .change(&herd, &name, SecretChange::Set(&value), force, &caller.name)
-        .await?;
+    let herd = HerdId::new(&request.herd, &or_default(request.environment));
+    let value = SecretChange::Set(&request.value);
+    let secret = change(cluster, &caller, &herd, &request.name, value, request.force).await?;
 
-    // After a commit, the local replica is up to date without a read barrier.
-    Ok(unknown_herds(cluster, &caller, std::slice::from_ref(&herd))?.attach_to(secret))
+    let environments = [herd.environment().to_owned()];
+    let warnings = unknown_herds(cluster, &caller, &[request.herd], &environments)?;
+    Ok(warnings.attach_to(secret))
 }
 
 pub(super) async fn rotate_secret(
@@ -52,34 +65,41 @@ pub(super) async fn rotate_secret(
     request: Request<api::RotateSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
-    let api::RotateSecretRequest { herd, name, force } = request.into_inner();
-    cluster
-        .auth
-        .require(&caller, Permission::WriteSecrets, &herd)
-        .await?;
+    let request = request.into_inner();
+    let herd = HerdId::new(&request.herd, &or_default(request.environment));
 
-    cluster.barn.catch_up().await?;
-    cluster
-        .secrets
-        .change(&herd, &name, SecretChange::Rotate, force, &caller.name)
-        .await
-        .map(Response::new)
+    let rotate = SecretChange::Rotate;
+    change(
+        cluster,
+        &caller,
+        &herd,
+        &request.name,
+        rotate,
+        request.force,
+    )
+    .await
+    .map(Response::new)
 }
 
-pub(super) async fn list_secrets(
+pub(super) async fn restore_secret(
     cluster: &Cluster,
-    request: Request<api::ListSecretsRequest>,
-) -> RpcResult<api::ListSecretsResponse> {
+    request: Request<api::RestoreSecretRequest>,
+) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
-    cluster.barn.catch_up().await?;
-    let secrets = cluster.secrets.list(&request.into_inner().herd)?;
-    let mut kept = Vec::new();
-    for secret in secrets {
-        if is_allowed(cluster, &caller, Permission::ReadSecrets, &secret.herd)? {
-            kept.push(secret);
-        }
-    }
-    Ok(Response::new(api::ListSecretsResponse { secrets: kept }))
+    let request = request.into_inner();
+    let herd = HerdId::new(&request.herd, &or_default(request.environment));
+
+    let restore = SecretChange::Restore(request.version);
+    change(
+        cluster,
+        &caller,
+        &herd,
+        &request.name,
+        restore,
+        request.force,
+    )
+    .await
+    .map(Response::new)
 }
 
 pub(super) async fn remove_secret(
@@ -87,16 +107,37 @@ pub(super) async fn remove_secret(
     request: Request<api::RemoveSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
-    let api::RemoveSecretRequest { herd, name, force } = request.into_inner();
-    cluster
-        .auth
-        .require(&caller, Permission::WriteSecrets, &herd)
-        .await?;
+    let request = request.into_inner();
+    let herd = HerdId::new(&request.herd, &or_default(request.environment));
 
+    let remove = SecretChange::Remove;
+    change(
+        cluster,
+        &caller,
+        &herd,
+        &request.name,
+        remove,
+        request.force,
+    )
+    .await
+    .map(Response::new)
+}
+
+pub(super) async fn list_secrets(
+    cluster: &Cluster,
+    request: Request<api::ListSecretsRequest>,
+) -> RpcResult<api::ListSecretsResponse> {
+    let caller = caller(&request)?;
+    let request = request.into_inner();
     cluster.barn.catch_up().await?;
-    cluster
-        .secrets
-        .change(&herd, &name, SecretChange::Remove, force, &caller.name)
-        .await
-        .map(Response::new)
+    let access = cluster.auth.access(&caller)?;
+
+    let mut secrets = cluster.secrets.list(request.all_versions)?;
+    secrets.retain(|secret| {
+        let herd = HerdId::new(&secret.herd, &secret.environment);
+        (request.herd.is_empty() || request.herd == secret.herd)
+            && (request.environment.is_empty() || slug(&request.environment) == secret.environment)
+            && access.allows(Permission::ReadSecrets, &herd)
+    });
+    Ok(Response::new(api::ListSecretsResponse { secrets }))
 }

@@ -2,7 +2,7 @@
 
 use super::{
     RpcResult, accounts, apply, approvals, catalog, cost, deployments, evidence, jobs, nodes,
-    overrides, pages, plans, repositories, runs, schedules, secrets, tokens,
+    overrides, pages, plans, policies, repositories, runs, schedules, secrets, tokens,
 };
 use crate::server::cluster::Cluster;
 use runi_api::v1::{self as api, Run, cluster_server};
@@ -40,6 +40,24 @@ impl cluster_server::Cluster for ClusterService {
         request: Request<api::ListReleasesRequest>,
     ) -> RpcResult<api::ListReleasesResponse> {
         deployments::list_releases(&self.0, request).await
+    }
+
+    async fn set_policy(&self, request: Request<api::SetPolicyRequest>) -> RpcResult<api::Policy> {
+        policies::set_policy(&self.0, request).await
+    }
+
+    async fn list_policies(
+        &self,
+        request: Request<api::ListPoliciesRequest>,
+    ) -> RpcResult<api::ListPoliciesResponse> {
+        policies::list_policies(&self.0, request).await
+    }
+
+    async fn remove_policy(
+        &self,
+        request: Request<api::RemovePolicyRequest>,
+    ) -> RpcResult<api::Policy> {
+        policies::remove_policy(&self.0, request).await
     }
 
     async fn add_repository(
@@ -239,6 +257,13 @@ impl cluster_server::Cluster for ClusterService {
         secrets::rotate_secret(&self.0, request).await
     }
 
+    async fn restore_secret(
+        &self,
+        request: Request<api::RestoreSecretRequest>,
+    ) -> RpcResult<api::Secret> {
+        secrets::restore_secret(&self.0, request).await
+    }
+
     async fn list_secrets(
         &self,
         request: Request<api::ListSecretsRequest>,
@@ -258,6 +283,13 @@ impl cluster_server::Cluster for ClusterService {
         request: Request<api::CheckAccessRequest>,
     ) -> RpcResult<api::AccessDecision> {
         accounts::check_access(&self.0, request).await
+    }
+
+    async fn restore_access(
+        &self,
+        request: Request<api::RestoreAccessRequest>,
+    ) -> RpcResult<api::RestoreAccessResponse> {
+        accounts::restore_access(&self.0, request).await
     }
 
     async fn create_account(

@@ -9,12 +9,13 @@ use crate::auth::tokens::TokenScope;
 use crate::server::cluster::Cluster;
 use crate::util::DAY;
 use runi_api::v1 as api;
+use runi_model::name::slug;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 /// The default lifetime of a scoped token.
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
-/// The maximum number of herds in a scope. A token must fit into a header.
+/// The maximum number of herds, and of environments, in a scope. A token must fit into a header.
 const MAX_HERDS: usize = 20;
 /// The maximum number of tokens per account. Each upload reads all tokens for their signing keys.
 const MAX_TOKENS: usize = 200;
@@ -29,6 +30,7 @@ pub(super) async fn create_token(
         mut can,
         seconds,
         signing_key,
+        environments,
     } = request.into_inner();
 
     if caller.scope.is_some() {
@@ -57,6 +59,12 @@ pub(super) async fn create_token(
              herds"
         )));
     }
+    if environments.len() > MAX_HERDS || !environments.iter().all(|name| is_name(name)) {
+        return Err(Status::invalid_argument(format!(
+            "specify at most {MAX_HERDS} environments, or none for all of them"
+        )));
+    }
+    let environments: Vec<String> = environments.iter().map(|name| slug(name)).collect();
     check_signing_key(&signing_key)?;
 
     if can.is_empty() {
@@ -68,6 +76,7 @@ pub(super) async fn create_token(
         .collect::<Result<Vec<_>, _>>()?;
     let scope = TokenScope {
         herds: herds.iter().cloned().collect(),
+        environments: environments.iter().cloned().collect(),
         can: can.into_iter().flatten().copied().collect(),
     };
 
@@ -98,7 +107,7 @@ pub(super) async fn create_token(
         return Err(Status::resource_exhausted(message));
     }
 
-    let warnings = unknown_herds(cluster, &caller, &herds)?;
+    let warnings = unknown_herds(cluster, &caller, &herds, &environments)?;
     Ok(warnings.attach_to(
         cluster
             .auth

@@ -3,10 +3,12 @@
 
 use super::deployments::is_allowed;
 use crate::auth::caller::Caller;
-use crate::auth::rbac::declared_herds;
-use crate::auth::secrets::secret_scope;
-use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
+use crate::auth::herds::{DeployedHerd, Grant};
+use crate::auth::rbac::restore_command;
+use crate::auth::secrets::{secret_arguments, secret_scope};
+use crate::deploy::deployment::Deployment;
 use crate::server::cluster::Cluster;
+use crate::store::keys::HerdId;
 use runi_api::WARNING;
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
@@ -18,10 +20,16 @@ use tonic::{Response, Status};
 #[derive(Default)]
 pub(super) struct ResponseWarnings(Vec<String>);
 
+impl Extend<String> for ResponseWarnings {
+    fn extend<I: IntoIterator<Item = String>>(&mut self, warnings: I) {
+        self.0.extend(warnings);
+    }
+}
+
 impl ResponseWarnings {
     pub(super) fn attach_to<T>(self, message: T) -> Response<T> {
         let mut response = Response::new(message);
-        for warning in self.0 {
+        for warning in self.0.into_iter().take(MAX_WARNINGS) {
             response
                 .metadata_mut()
                 .append_bin(WARNING, MetadataValue::from_bytes(warning.as_bytes()));
@@ -53,68 +61,78 @@ pub(super) fn missing_secrets(
 
     let mut warnings = Vec::new();
     for (herd, name) in needed {
-        if is_allowed(cluster, caller, Permission::ReadSecrets, herd)?
-            && cluster.secrets.value(herd, name)?.is_none()
+        let id = deployment.herd(herd);
+        if is_allowed(cluster, caller, Permission::ReadSecrets, &id)?
+            && cluster.secrets.value(&id, name)?.is_none()
         {
             warnings.push(format!(
                 "the secret `secret://{herd}/{name}` is missing; create it with `runi cluster \
-                 secret set {herd}/{name}`"
+                 secret set {}`",
+                secret_arguments(&id, name)
             ));
         }
     }
-
-    warnings.truncate(MAX_WARNINGS);
     Ok(ResponseWarnings(warnings))
 }
 
-/// Warns about each herd that no deployed workspace has. Herds that the caller cannot read are
-/// reported the same way.
+/// Warns about each grantee whose declared access has no effect.
+pub(super) fn withheld_access(id: &HerdId, herd: &DeployedHerd) -> Vec<String> {
+    let withheld = herd.withheld(id.environment());
+    let grantees: BTreeSet<String> = withheld.iter().map(Grant::grantee).collect();
+
+    let warning = |grantee: &String| {
+        format!(
+            "the herd {id} gives `{grantee}` access that an earlier deployment revoked, so it \
+             stays revoked; if it is intended, apply this and then use `{}`",
+            restore_command(grantee, id)
+        )
+    };
+    grantees.iter().map(warning).collect()
+}
+
+/// Warns about each herd that none of `environments` has, or no environment at all if they are
+/// empty. Herds that the caller cannot read are reported the same way.
 pub(super) fn unknown_herds(
     cluster: &Cluster,
     caller: &Caller,
     herds: &[String],
+    environments: &[String],
 ) -> Result<ResponseWarnings, Status> {
-    let mut known: BTreeSet<String> = declared_herds(&cluster.barn)?.into_keys().collect();
-    let is_visible = |herd: &String| {
-        Permission::READ
-            .iter()
-            .any(|permission| is_allowed(cluster, caller, *permission, herd).unwrap_or(false))
-    };
-    if herds
+    let access = cluster.auth.access(caller)?;
+    let visible: BTreeSet<&HerdId> = Permission::READ
         .iter()
-        .all(|herd| known.contains(herd) && is_visible(herd))
-    {
-        return Ok(ResponseWarnings::default());
-    }
-
-    // The default herd is not declared in any file.
-    for deployment in DEPLOYMENTS.values(&cluster.barn)? {
-        known.extend(
-            deployment
-                .scenarios
-                .into_values()
-                .map(|deployed| deployed.herd),
-        );
-    }
-    known.retain(is_visible);
+        .flat_map(|permission| access.herds_with(*permission))
+        .collect();
+    let is_wanted = |id: &HerdId| {
+        environments.is_empty() || environments.iter().any(|it| it == id.environment())
+    };
 
     let seen = if caller.is_admin {
         ""
     } else {
         " that you can see"
     };
-    let warning = |herd: &String| {
-        let next = nearest(herd, known.iter()).map_or_else(
-            || "this takes effect once `runi apply` adds it".to_owned(),
-            |near| format!("did you mean `{near}`?"),
-        );
-        format!("the cluster has no herd `{herd}`{seen}; {next}")
-    };
-    Ok(ResponseWarnings(
-        herds
-            .iter()
-            .filter(|herd| !known.contains(*herd))
-            .map(warning)
-            .collect(),
-    ))
+    let mut warnings = Vec::new();
+    for herd in herds {
+        let mut deployed = visible.iter().filter(|id| id.name() == herd);
+        if deployed.clone().any(|id| is_wanted(id)) {
+            continue;
+        }
+
+        let near = || nearest(herd, visible.iter().map(|id| id.name()));
+        warnings.push(match (deployed.next(), near()) {
+            (Some(other), _) => format!(
+                "the herd `{herd}` is not deployed in `{}`; did you mean `--env {}`?",
+                environments.join("` or `"),
+                other.environment()
+            ),
+            (None, Some(near)) => {
+                format!("the cluster has no herd `{herd}`{seen}; did you mean `{near}`?")
+            }
+            (None, None) => format!(
+                "the cluster has no herd `{herd}`{seen}; this takes effect once `runi apply` adds it"
+            ),
+        });
+    }
+    Ok(ResponseWarnings(warnings))
 }

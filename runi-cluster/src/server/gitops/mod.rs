@@ -7,22 +7,13 @@ use super::cluster::Cluster;
 use crate::deploy::approvals::PROPOSALS;
 use crate::deploy::git::{REPOSITORIES, repository_key};
 use crate::store::Barn;
-use futures::future::BoxFuture;
 use runi_api::v1::Repository;
 use runi_api::v1::progress::State;
 use runi_http::RetryPolicy;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
-
-/// Runs `runi` with the given arguments in a sandbox that sees only the given directory, and
-/// returns its standard output.
-pub type CommitBuilder =
-    Box<dyn Fn(PathBuf, Vec<String>) -> BoxFuture<'static, BuildResult> + Send + Sync>;
-
-type BuildResult = Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How often the repository list is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,10 +24,8 @@ const SYNC_RETRY: RetryPolicy =
 /// State shared by the sync tasks.
 struct BranchSyncer {
     cluster: Cluster,
-    /// The parent of the temporary build directories.
-    directory: PathBuf,
     /// Builds are serialized, so that they do not starve the server.
-    build: tokio::sync::Mutex<CommitBuilder>,
+    build_lock: tokio::sync::Mutex<()>,
 }
 
 /// The latest sync of a branch. Dropping it cancels the sync.
@@ -73,14 +62,11 @@ fn is_due(barn: &Barn, repository: &Repository, last: &SyncTask) -> bool {
 }
 
 /// Polls the repositories while this server is the leader. Never returns.
-pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuilder) {
-    // Remove downloads left behind by a crash.
-    let _ = tokio::fs::remove_dir_all(&directory).await;
+pub(crate) async fn run(cluster: Cluster) {
     let barn = cluster.barn.clone();
     let syncer = Arc::new(BranchSyncer {
         cluster,
-        directory,
-        build: build.into(),
+        build_lock: tokio::sync::Mutex::default(),
     });
 
     let mut tasks: BTreeMap<String, SyncTask> = BTreeMap::new();

@@ -2,11 +2,13 @@
 
 use super::{BranchSyncer, short};
 use crate::auth::caller::Caller;
+use crate::deploy::artifacts::Upload;
 use crate::deploy::deployment::{FetchedCommit, deployment_key};
 use crate::deploy::git::{GitError, GitRemote, repository_key};
 use crate::server::api::apply::{ApplyContext, ApplyOutcome, apply_as};
 use crate::server::api::plans::make_plan;
 use crate::store::Transaction;
+use crate::store::keys::HerdId;
 use crate::store::table::{Key, Protobuf};
 use bytes::Bytes;
 use runi_api::v1::action::Kind;
@@ -109,12 +111,12 @@ impl BranchSyncer {
         let is_requested =
             std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
 
-        runi_state::create_private_directory(&self.directory)?;
-        let directory = tempfile::tempdir_in(&self.directory)?;
+        let directory = cluster.artifacts.sandbox.input_directory()?;
         let secret = repository
             .secret
             .split_once('/')
-            .map(|(herd, name)| cluster.secrets.value(herd, name))
+            .map(|(herd, name)| (HerdId::new(herd, &repository.environment), name))
+            .map(|(herd, name)| cluster.secrets.value(&herd, name))
             .transpose()?;
         let remote = GitRemote::new(
             repository,
@@ -262,13 +264,11 @@ impl BranchSyncer {
             }
         }
 
-        let build = self.build.lock().await;
-        let output = Bytes::from(
-            build(directory.to_owned(), arguments)
-                .await
-                .map_err(|error| Status::failed_precondition(error.to_string()))?,
-        );
-        drop(build);
+        let artifacts = &self.cluster.artifacts;
+        let output = {
+            let _serialized = self.build_lock.lock().await;
+            Bytes::from(artifacts.sandbox.run(directory, arguments).await?)
+        };
 
         // The first line is the slice's ephemeral public key, which is trusted only for this
         // artifact.
@@ -277,12 +277,13 @@ impl BranchSyncer {
             .position(|byte| *byte == b'\n')
             .ok_or_else(|| Status::internal("the build produced no artifact"))?;
         let key = String::from_utf8_lossy(&output.slice(..end)).into_owned();
-        Ok(self
-            .cluster
-            .artifacts
-            .store(output.slice(end + 1..), &account.name, Some(key))
-            .await?
-            .digest)
+        let upload = Upload {
+            archive: output.slice(end + 1..),
+            environment,
+            caller: &account,
+            builder: Some(key),
+        };
+        Ok(artifacts.store(upload).await?.digest)
     }
 
     async fn apply(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
@@ -293,6 +294,7 @@ impl BranchSyncer {
             artifact,
             environment,
             keep_drift: true,
+            rollback: false,
         });
         request.extensions_mut().insert(account.clone());
         let plan = make_plan(&self.cluster, request).await?.into_inner();

@@ -11,7 +11,7 @@ use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
 use runi_api::v1::{
     CheckAccessRequest, CreateAccountRequest, ListAccountsRequest, Provider, RemoveAccountRequest,
-    RemoveProviderRequest, TrustProviderRequest,
+    RemoveProviderRequest, RestoreAccessRequest, TrustProviderRequest,
 };
 use runi_sbom::SigningKey;
 use std::path::PathBuf;
@@ -28,6 +28,8 @@ pub(crate) enum AuthCommand {
     List(FormatArgs),
     /// Remove an account, including its tokens and signing key
     Remove(AccountRemoveArgs),
+    /// Restore access that a herd declares again after a deployment has revoked it
+    Restore(AccessRestoreArgs),
     /// Create a short-lived, scoped token
     Token(TokenArgs),
     /// List your active tokens (administrators see all)
@@ -86,7 +88,7 @@ RBAC roles are defined under `[roles]` in the herd's file. Exits with 1 if the a
 
 Examples:
   runi cluster auth can-i run finance
-  runi cluster auth can-i read:audit finance")]
+  runi cluster auth can-i read:audit finance --env prod")]
 pub(crate) struct CanIArgs {
     /// read, run, approve or secrets, or a verb with a kind, such as read:logs
     #[arg(value_name = "ACTION")]
@@ -139,6 +141,21 @@ pub(crate) struct AccountRemoveArgs {
     pub forget: bool,
 }
 
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Once a deployment has removed access, no later deployment brings it back, because a rollback or a \
+stale checkout would. Apply the herd's file first, then confirm it with this command.
+
+Examples:
+  runi cluster auth restore @ada finance --env prod")]
+pub(crate) struct AccessRestoreArgs {
+    /// A member of a role, such as @ada, or a herd under `[readers]`
+    #[arg(value_name = "GRANTEE")]
+    pub grantee: String,
+    #[arg(value_name = "HERD")]
+    pub herd: String,
+}
+
 impl AuthCommand {
     pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         let cluster = ClusterSession::connect()?;
@@ -148,6 +165,7 @@ impl AuthCommand {
                 let request = CheckAccessRequest {
                     action: args.action.clone(),
                     herd: args.herd.clone(),
+                    environment: global.environment(),
                 };
                 let decision =
                     cluster.call(async |client| client.check_access(request.clone()).await)?;
@@ -164,6 +182,7 @@ impl AuthCommand {
             }
             Self::Add(args) => add_account(args, &cluster, global, shell)?,
             Self::List(args) => list_accounts(args, &cluster, shell)?,
+            Self::Restore(args) => restore_access(args, &cluster, global, shell)?,
             Self::Token(args) => token::create(args, &cluster, global, shell)?,
             Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
             Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
@@ -213,6 +232,24 @@ fn add_account(
             out.display()
         ),
     );
+    Ok(())
+}
+
+fn restore_access(
+    args: &AccessRestoreArgs,
+    cluster: &ClusterSession,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let request = RestoreAccessRequest {
+        herd: args.herd.clone(),
+        environment: global.environment(),
+        grantee: args.grantee.clone(),
+    };
+    let response = cluster.call(async |client| client.restore_access(request.clone()).await)?;
+
+    let restored = format!("for `{}`: {}", args.grantee, response.restored.join(", "));
+    shell.status(StatusTone::Good, "Restored", &restored);
     Ok(())
 }
 

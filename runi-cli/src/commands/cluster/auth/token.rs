@@ -19,7 +19,7 @@ expires no later than your own token, which lasts one hour after `runi login`.
 
 Examples:
   runi cluster auth token
-  runi cluster auth token --herd finance --can run --for 30m --out script.json")]
+  runi cluster auth token --herd finance --env prod --can run --for 30m --out script.json")]
 pub(crate) struct TokenArgs {
     /// Restrict the token to a herd (repeatable; default: all)
     #[arg(long = "herd", value_name = "HERD")]
@@ -90,6 +90,7 @@ pub(crate) fn create(
         .unwrap_or_default();
     let request = CreateTokenRequest {
         herds: args.herds.clone(),
+        environments: global.env.iter().cloned().collect(),
         can: args.can.clone(),
         seconds: args.seconds,
         signing_key,
@@ -140,13 +141,21 @@ pub(crate) fn list(
             token.account,
             time(token.expires),
             limit(token.herds),
+            limit(token.environments),
             limit(token.can),
         ]
     };
 
     let rows: Vec<Vec<String>> = tokens.into_iter().map(row).collect();
     shell.print(&table(
-        &["token", "account", "expires", "only in", "only can"],
+        &[
+            "token",
+            "account",
+            "expires",
+            "herds",
+            "environments",
+            "only can",
+        ],
         &[],
         &rows,
     ));

@@ -53,8 +53,8 @@ pub(crate) struct WorkspaceArgs {
 The cluster builds and tests each commit in isolation. A commit that fails changes nothing.
 
 Examples:
-  runi cluster gitops add https://github.com/acme/orders.git
-  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders
+  runi cluster gitops add https://github.com/acme/orders.git --as deployer
+  runi cluster gitops add https://github.com/acme/all.git --as deployer --subdirectory orders
   runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git")]
 pub(crate) struct GitopsAddArgs {
     /// HTTPS URL of the repository
@@ -69,9 +69,9 @@ pub(crate) struct GitopsAddArgs {
     /// Cluster secret that holds a token or USER:PASSWORD
     #[arg(long, value_name = "HERD/NAME")]
     pub secret: Option<String>,
-    /// Account to deploy as (default: yours)
+    /// Account whose roles apply to the commits
     #[arg(long = "as", value_name = "ACCOUNT")]
-    pub account: Option<String>,
+    pub account: String,
     /// Polling interval
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
     pub every: u32,
@@ -151,7 +151,7 @@ fn add(args: &GitopsAddArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit,
             .unwrap_or_default()
             .trim_start_matches("secret://")
             .to_owned(),
-        account: args.account.clone().unwrap_or_default(),
+        account: args.account.clone(),
         every: args.every,
         ..Repository::default()
     };
@@ -166,8 +166,9 @@ fn add(args: &GitopsAddArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit,
         branch,
         account,
         ..
-    } = ClusterSession::connect()?
-        .call(async |client| client.add_repository(request.clone()).await)?;
+    } = ClusterSession::connect()?.call_and_warn(shell, async |client| {
+        client.add_repository(request.clone()).await
+    })?;
 
     shell.status(
         StatusTone::Good,

@@ -121,17 +121,14 @@ async fn call(mut client: Client, herd: String, kind: &Call) -> Result<Call, Sta
             herd,
             name: "counter".to_owned(),
             value: vec![7].into(),
-            force: false,
+            ..SetSecretRequest::default()
         };
         return Ok(Call::Store(Some(
             client.set_secret(request).await?.into_inner().version,
         )));
     }
-    let secrets = client
-        .list_secrets(ListSecretsRequest { herd })
-        .await?
-        .into_inner()
-        .secrets;
+    let secrets = client.list_secrets(ListSecretsRequest { herd })
+        ..ListSecretsRequest::default().await?.into_inner().secrets;
     Ok(Call::Read(
         secrets.first().map_or(0, |secret| secret.version),
     ))

@@ -1,0 +1,180 @@
+//! The deployed herds.
+//!
+//! One workspace owns a herd's name. In each environment, the herd is what that environment's
+//! deployment declares, minus the access that an earlier deployment has revoked.
+
+use crate::store::keys::HerdId;
+use crate::store::table::Table;
+use crate::store::{Barn, BarnError};
+use runi_lang::workspace::herd::ReadGrant;
+use runi_lang::workspace::{Herd, Permission};
+use runi_model::name::slug;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) const HERDS: Table<str, HerdRecord> = Table::new("herds/");
+
+/// A herd's name, which stays reserved so that no other workspace inherits its secrets and logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HerdRecord {
+    pub workspace: String,
+    /// By the slug of the environment.
+    pub environments: BTreeMap<String, DeployedHerd>,
+}
+
+/// A herd in one environment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeployedHerd {
+    /// `None` if the deployment has no file for the herd.
+    pub declared: Option<Herd>,
+    /// The grants that a deployment has removed. Declaring one again has no effect until it is
+    /// restored, because a rollback or a stale checkout declares it, too.
+    revoked: BTreeSet<Grant>,
+}
+
+/// One unit of access that a herd's file gives.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Grant {
+    /// `member` is an account or a group, without the `@`.
+    Role {
+        member: String,
+        permission: Permission,
+    },
+    Read {
+        reader: HerdId,
+        location: String,
+    },
+}
+
+impl Grant {
+    /// The member as `@NAME`, or the name of the reading herd.
+    pub(crate) fn grantee(&self) -> String {
+        match self {
+            Self::Role { member, .. } => format!("@{member}"),
+            Self::Read { reader, .. } => reader.name().to_owned(),
+        }
+    }
+
+    /// The permission or the location.
+    pub(crate) fn object(&self) -> String {
+        match self {
+            Self::Role { permission, .. } => permission.to_string(),
+            Self::Read { location, .. } => location.clone(),
+        }
+    }
+}
+
+impl DeployedHerd {
+    fn declared_grants(&self, environment: &str) -> BTreeSet<Grant> {
+        let Some(herd) = &self.declared else {
+            return BTreeSet::new();
+        };
+
+        let mut grants = BTreeSet::new();
+        for role in herd.roles.values() {
+            if !role.applies_in(environment) {
+                continue;
+            }
+            for permission in Permission::all().filter(|it| it.is_granted_by(&role.can)) {
+                grants.extend(role.members.iter().map(|member| Grant::Role {
+                    member: member.trim_start_matches('@').to_owned(),
+                    permission,
+                }));
+            }
+        }
+
+        grants.extend(herd.readers.iter().map(|grant: &ReadGrant| Grant::Read {
+            reader: HerdId::new(
+                &grant.herd,
+                grant.environment.as_deref().unwrap_or(environment),
+            ),
+            location: grant.location.clone(),
+        }));
+        grants
+    }
+
+    /// The state after a deployment that declares `herd`.
+    pub(crate) fn redeclared(&self, herd: Option<Herd>, environment: &str) -> Self {
+        let mut next = Self {
+            declared: herd,
+            revoked: self.revoked.clone(),
+        };
+        let removed = &self.declared_grants(environment) - &next.declared_grants(environment);
+        next.revoked.extend(removed);
+        next
+    }
+
+    /// The grants that are declared, but have no effect because they were revoked before.
+    pub(crate) fn withheld(&self, environment: &str) -> BTreeSet<Grant> {
+        if self.revoked.is_empty() {
+            return BTreeSet::new();
+        }
+        &self.declared_grants(environment) & &self.revoked
+    }
+
+    /// Puts the withheld grants of one grantee into effect, and returns them.
+    pub(crate) fn restore(&mut self, grantee: &str, environment: &str) -> BTreeSet<Grant> {
+        let mut restored = self.withheld(environment);
+        restored.retain(|grant| grant.grantee() == grantee);
+        self.revoked.retain(|grant| !restored.contains(grant));
+        restored
+    }
+
+    pub(crate) fn is_revoked(&self, grant: &Grant) -> bool {
+        self.revoked.contains(grant)
+    }
+}
+
+impl HerdRecord {
+    pub(crate) fn new(workspace: &str) -> Self {
+        Self {
+            workspace: workspace.to_owned(),
+            environments: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn in_environment(&self, environment: &str) -> Option<&DeployedHerd> {
+        self.environments.get(&slug(environment))
+    }
+}
+
+pub(crate) fn deployed_herd(barn: &Barn, id: &HerdId) -> Result<Option<DeployedHerd>, BarnError> {
+    let record = HERDS.key(id.name()).value(barn)?;
+    Ok(record.and_then(|mut record| record.environments.remove(id.environment())))
+}
+
+/// The settings of a herd. `None` if no file declares it in that environment.
+pub(crate) fn find_herd(barn: &Barn, id: &HerdId) -> Result<Option<Herd>, BarnError> {
+    Ok(deployed_herd(barn, id)?.and_then(|herd| herd.declared))
+}
+
+/// The settings of those of `ids` that are declared.
+pub(crate) fn find_herds(
+    barn: &Barn,
+    ids: impl IntoIterator<Item = HerdId>,
+) -> Result<BTreeMap<HerdId, Herd>, BarnError> {
+    let mut herds = BTreeMap::new();
+    for id in BTreeSet::from_iter(ids) {
+        herds.extend(find_herd(barn, &id)?.map(|herd| (id, herd)));
+    }
+    Ok(herds)
+}
+
+/// All herds in all environments, including those that no file declares.
+pub(crate) fn deployed_herds(barn: &Barn) -> Result<BTreeMap<HerdId, DeployedHerd>, BarnError> {
+    let mut herds = BTreeMap::new();
+    for row in HERDS.rows(barn)? {
+        for (environment, herd) in row.decode()?.environments {
+            herds.insert(HerdId::new(row.id(), &environment), herd);
+        }
+    }
+    Ok(herds)
+}
+
+/// The settings of all declared herds in all environments.
+pub(crate) fn declared_herds(barn: &Barn) -> Result<BTreeMap<HerdId, Herd>, BarnError> {
+    let herds = deployed_herds(barn)?.into_iter();
+    Ok(herds
+        .filter_map(|(id, herd)| Some((id, herd.declared?)))
+        .collect())
+}
