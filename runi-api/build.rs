@@ -6,14 +6,14 @@ use std::path::PathBuf;
 /// Messages that carry secrets, and get a redacted `Debug` implementation.
 const WITH_SECRETS: [&str; 15] = [
     "runi.v1.BackupPart",
-    "runi.v1.Certificate",
+    "runi.v1.AccessToken",
     "runi.v1.Erasure",
     "runi.v1.JobOutput",
     "runi.v1.JoinRequest",
-    "runi.v1.JoinResponse",
+    "runi.v1.BackupRequest",
     "runi.v1.CreateJoinTokenResponse",
     "runi.v1.LogInRequest",
-    "runi.v1.ServerKeys",
+    "runi.v1.RefreshRequest",
     "runi.v1.NewAccount",
     "runi.v1.NewToken",
     "runi.v1.Replay",

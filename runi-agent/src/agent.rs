@@ -5,11 +5,8 @@ use crate::executors::{AssignedExecutors, WORK_DIRECTORY};
 use crate::mount_plan::DataDirectory;
 use crate::peers::PeerRouter;
 use crate::{leftovers, run};
-use runi_api::MAX_MESSAGE;
-use runi_api::v1::agents_client::AgentsClient;
-use runi_api::v1::{
-    self as api, Attempt, Certificate, RegisterRequest, RenewRequest, Resources, order,
-};
+use runi_api::AgentClient;
+use runi_api::v1::{Attempt, Certificate, RegisterRequest, RenewRequest, Resources, order};
 use runi_http::RetryPolicy;
 use runi_model::lock;
 use runi_model::sql::SqlEngine;
@@ -18,7 +15,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 #[derive(Debug, Clone)]
@@ -43,17 +39,20 @@ pub struct AgentOptions {
 /// How an agent reaches the servers of its cluster.
 #[tonic::async_trait]
 pub trait ServerConnector: Send + Sync {
-    /// Creates a lazily connected mTLS channel.
+    /// Creates a lazily connected client that authenticates as this node.
     ///
     /// # Errors
     /// When the address cannot be used.
-    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError>;
+    fn connect(&self, address: &str) -> Result<AgentClient, runi_api::ConnectError>;
 
     /// Stores the addresses for the next start.
     fn store_addresses(&self, addresses: &[String]);
 
-    /// Switches to a new certificate. Returns `false` on servers, which issue their own.
-    fn renew(&self, certificate: &Certificate) -> bool;
+    /// Whether the node's certificate is from this CA (PEM).
+    fn has_ca(&self, ca_certificate: &str) -> bool;
+
+    /// Switches to a new certificate and its CA. Servers issue their own, and ignore it.
+    fn renew(&self, certificate: Certificate);
 }
 
 /// The certificate renewal interval.
@@ -86,7 +85,7 @@ pub struct Agent {
     pub(crate) connector: Box<dyn ServerConnector>,
     /// One channel per server, starting with the last one that responded. Any server forwards to
     /// the leader.
-    channels: Mutex<VecDeque<(String, Channel)>>,
+    channels: Mutex<VecDeque<(String, AgentClient)>>,
     pub(crate) limits: CgroupHierarchy,
     /// Cancellation handles for the attempts whose results have not been reported yet.
     active: Mutex<HashMap<(String, u32), watch::Sender<bool>>>,
@@ -162,12 +161,11 @@ impl Agent {
     /// Makes an RPC. After a transient error, the next call fails over to another server.
     pub(crate) async fn call<T>(
         &self,
-        call: impl AsyncFnOnce(&mut AgentsClient<Channel>) -> Result<Response<T>, Status>,
+        call: impl AsyncFnOnce(&mut AgentClient) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
         let first = lock(&self.channels).front().cloned();
-        let (address, channel) =
+        let (address, mut client) =
             first.ok_or_else(|| Status::unavailable("the cluster has no servers"))?;
-        let mut client = AgentsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         let response = call(&mut client).await;
         if response.as_ref().is_err_and(is_transient) {
             let mut channels = lock(&self.channels);
@@ -193,18 +191,9 @@ impl Agent {
 
         loop {
             if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL_INTERVAL)
-                && let Ok(certificate) = self
-                    .call(async |client| client.renew(RenewRequest {}).await)
-                    .await
+                && self.renew_certificate().await.is_ok()
             {
                 renewed = Some(Instant::now());
-                if self.connector.renew(&certificate) {
-                    let addresses: Vec<String> = lock(&self.channels)
-                        .drain(..)
-                        .map(|(address, _)| address)
-                        .collect();
-                    self.connect(&addresses);
-                }
             }
 
             match self.register().await {
@@ -214,6 +203,21 @@ impl Agent {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Later calls use new connections, while open streams continue.
+    async fn renew_certificate(&self) -> Result<(), Status> {
+        let certificate = self
+            .call(async |client| client.renew(RenewRequest {}).await)
+            .await?;
+        self.connector.renew(certificate);
+
+        for (address, client) in lock(&self.channels).iter_mut() {
+            if let Ok(renewed) = self.connector.connect(address) {
+                *client = renewed;
+            }
+        }
+        Ok(())
     }
 
     async fn register(self: &Arc<Self>) -> Result<(), Status> {
@@ -275,11 +279,12 @@ impl Agent {
                     self.peers.update(self, &runs);
                     self.executors.update(self, &runs);
                 }
-                Some(order::Order::Servers(api::Servers { addresses }))
-                    if !addresses.is_empty() =>
-                {
-                    self.connect(&addresses);
-                    self.connector.store_addresses(&addresses);
+                Some(order::Order::Servers(servers)) if !servers.addresses.is_empty() => {
+                    self.connect(&servers.addresses);
+                    self.connector.store_addresses(&servers.addresses);
+                    if !self.connector.has_ca(&servers.ca_certificate) {
+                        self.renew_certificate().await?;
+                    }
                 }
                 Some(order::Order::Servers(_)) | None => {}
             }

@@ -1,6 +1,7 @@
 //! A gRPC client that authenticates with a bearer token over TLS.
 
 use crate::MAX_MESSAGE;
+use crate::v1::agents_client::AgentsClient;
 use crate::v1::cluster_client::ClusterClient;
 use std::fmt;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub type LoginsClient = crate::v1::logins_client::LoginsClient<Channel>;
 /// The address and credentials for connecting to a cluster.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The server's `host:port`, such as `127.0.0.1:7411`.
+    /// The server's `host:port`, such as `127.0.0.1:7411`, or the `https://` URL of a proxy.
     pub address: String,
     /// The cluster's CA certificate, as PEM.
     pub ca_certificate: String,
@@ -40,6 +41,16 @@ impl fmt::Debug for Credentials {
 /// An interceptor that adds the bearer token to each call.
 #[derive(Clone)]
 pub struct Bearer(MetadataValue<Ascii>);
+
+impl Bearer {
+    fn new(token: &str) -> Result<Self, ConnectError> {
+        let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
+            .parse()
+            .map_err(|_| ConnectError::InvalidToken)?;
+        value.set_sensitive(true);
+        Ok(Self(value))
+    }
+}
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -75,26 +86,46 @@ pub fn connect(credentials: &Credentials) -> Result<Client, ConnectError> {
                 source,
             }
         })?;
-    let mut token: MetadataValue<Ascii> = format!("Bearer {}", credentials.token)
-        .parse()
-        .map_err(|_| ConnectError::InvalidToken)?;
-    token.set_sensitive(true);
-    let client = ClusterClient::with_interceptor(channel, Bearer(token));
+    let client = ClusterClient::with_interceptor(channel, Bearer::new(&credentials.token)?);
     Ok(client
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE))
 }
 
-/// Creates a lazily connected TLS channel that trusts only the given CA certificate (PEM).
+/// A client for the `Agents` service.
+pub type AgentClient = AgentsClient<InterceptedService<Channel, Bearer>>;
+
+/// Creates a client that sends a node's `proof` over its mTLS channel.
+///
+/// # Errors
+/// When the proof cannot be sent in a header.
+pub fn connect_agent(channel: Channel, proof: &str) -> Result<AgentClient, ConnectError> {
+    let client = AgentsClient::with_interceptor(channel, Bearer::new(proof)?);
+    Ok(client.max_decoding_message_size(MAX_MESSAGE))
+}
+
+/// Whether an address is the URL of a proxy or load balancer, rather than a server's `host:port`.
+#[must_use]
+pub fn is_url(address: &str) -> bool {
+    address.starts_with("https://")
+}
+
+/// Creates a lazily connected TLS channel. For a server, it trusts only the given CA certificate
+/// (PEM). For [a URL](is_url), it verifies the host name, and also trusts the system's CAs.
 ///
 /// # Errors
 /// When the address or the CA certificate is invalid.
 pub fn secure_channel(address: &str, ca_certificate: &str) -> Result<Channel, Error> {
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(ca_certificate))
-        .domain_name(SERVER_NAME)
         .timeout(HANDSHAKE_TIMEOUT);
-    let endpoint = Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)?;
+    let (url, tls) = if is_url(address) {
+        (address.to_owned(), tls.with_native_roots())
+    } else {
+        (format!("https://{address}"), tls.domain_name(SERVER_NAME))
+    };
+
+    let endpoint = Endpoint::from_shared(url)?.tls_config(tls)?;
     Ok(endpoint
         .connect_timeout(Duration::from_secs(5))
         .http2_keep_alive_interval(Duration::from_secs(5))

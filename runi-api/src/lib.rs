@@ -32,7 +32,8 @@ mod overrides;
 mod status;
 
 pub use client::{
-    Client, ConnectError, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel,
+    AgentClient, Client, ConnectError, Credentials, LoginsClient, SERVER_NAME, connect,
+    connect_agent, is_url, secure_channel,
 };
 pub use jobs::MAX_JOB;
 pub use join_token::{JoinToken, Location, ParseTokenError, audience};
@@ -68,6 +69,6 @@ macro_rules! redacted_debug {
 }
 
 redacted_debug!(
-    BackupPart Certificate JoinRequest JoinResponse CreateJoinTokenResponse LogInRequest ServerKeys
+    AccessToken BackupPart BackupRequest JoinRequest CreateJoinTokenResponse LogInRequest RefreshRequest
     NewAccount NewToken SetSecretRequest Start Erasure JobOutput Replay StartJobRequest
 );

@@ -60,7 +60,7 @@ impl ClusterSession {
             runtime,
             login: RefCell::new(login),
         };
-        cluster.discover_servers()?;
+        cluster.discover()?;
         Ok(cluster)
     }
 
@@ -79,37 +79,18 @@ impl ClusterSession {
         Ok(is_renewed)
     }
 
-    /// Discovers and saves the addresses of the other servers, for failover.
-    fn discover_servers(&self) -> Result<(), CommandError> {
+    /// Discovers and saves the current CA, and the addresses of the other servers for failover.
+    pub(crate) fn discover(&self) -> Result<(), CommandError> {
         let status = self.call_within(RESPONSE_TIMEOUT, async |client| {
             client.get_status(GetStatusRequest {}).await
         })?;
-        let addresses: Vec<String> = status
-            .servers
-            .into_iter()
-            .map(|server| server.address)
-            .collect();
 
-        let known = self.login().location().addresses;
-        let is_known = addresses.iter().all(|address| known.contains(address));
-        if is_known && addresses.len() == known.len() || addresses.is_empty() {
-            return Ok(());
+        let known = self.login();
+        let updated = known.updated(status, &self.client()?.0);
+        if updated != known {
+            updated.write_if_possible();
+            self.login.replace(updated);
         }
-
-        // Keep the working address, since the advertised ones may be unreachable from here.
-        let own = self.client()?.0;
-        let others = addresses.into_iter().filter(|address| *address != own);
-        let login = self
-            .login()
-            .with_addresses(std::iter::once(own.clone()).chain(others).collect());
-        if let Err(error) = login.write() {
-            tracing::debug!(
-                message = error.message,
-                "the addresses of the cluster cannot be stored"
-            );
-        }
-
-        self.login.replace(login);
         Ok(())
     }
 

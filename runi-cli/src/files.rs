@@ -7,6 +7,7 @@ use runi_model::name::MANIFEST;
 use similar::TextDiff;
 use std::io::ErrorKind;
 use std::path::Path;
+use zeroize::Zeroizing;
 
 /// Rejects a URL in an argument that only accepts local paths. The message omits the URL, which may
 /// contain a password.
@@ -92,4 +93,16 @@ pub(crate) fn while_locked<T>(
     // Best effort: some network file systems do not support locks.
     let _ = lock.lock();
     change()
+}
+
+/// Reads a passphrase, without trailing line breaks.
+pub(crate) fn read_passphrase(path: &Path) -> Result<Zeroizing<String>, CommandError> {
+    let text = Zeroizing::new(read(path)?);
+    match text.trim_end_matches(['\n', '\r']) {
+        "" => Err(CommandError::usage(format!(
+            "`{}` has no passphrase",
+            path.display()
+        ))),
+        passphrase => Ok(Zeroizing::new(passphrase.to_owned())),
+    }
 }

@@ -5,8 +5,8 @@ use crate::error::CommandError;
 use crate::files;
 use crate::provider::{github_job_token, refresh_tokens};
 use crate::shell::Shell;
-use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider};
-use runi_api::{Location, LoginsClient, secure_channel};
+use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider, RefreshRequest};
+use runi_api::{Location, LoginsClient, is_url, secure_channel};
 use runi_http::oidc::ProviderTokens;
 use runi_sbom::SigningKey;
 use serde::{Deserialize, Serialize};
@@ -19,20 +19,27 @@ use tonic::{Code, Response, Status};
 pub(crate) const VARIABLE: &str = "RUNI_CLUSTER";
 
 /// The user's credentials file, written by `runi up` or `runi login`.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SavedCredentials {
     /// The server addresses. Any of them can handle a request.
     addresses: Vec<String>,
     ca_certificate: String,
+    /// The URL that the cluster wants other users to connect to, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    public_url: Option<String>,
+    /// A short-lived bearer token.
     token: String,
+    /// Obtains a new `token` for an account that an administrator created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refresh_token: Option<String>,
     /// A private key whose signatures the cluster accepts.
     signing_key: String,
-    /// How to refresh an expired token. `None` if an administrator created the account.
+    /// Obtains a new `token` from an identity provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     renewal: Option<TokenRenewal>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct TokenRenewal {
     issuer: String,
     refresh_token: Option<String>,
@@ -42,6 +49,7 @@ impl SavedCredentials {
     #[cfg(feature = "cluster")]
     pub(crate) fn new(
         credentials: runi_api::Credentials,
+        refresh_token: String,
         key: &SigningKey,
     ) -> Result<Self, CommandError> {
         let runi_api::Credentials {
@@ -52,7 +60,9 @@ impl SavedCredentials {
         Ok(Self {
             addresses: vec![address],
             ca_certificate,
+            public_url: None,
             token,
+            refresh_token: Some(refresh_token),
             signing_key: key.to_plain_pem()?.to_string(),
             renewal: None,
         })
@@ -77,7 +87,9 @@ impl SavedCredentials {
         let mut login = Self {
             addresses,
             ca_certificate,
+            public_url: None,
             token: String::new(),
+            refresh_token: None,
             signing_key: key.to_plain_pem()?.to_string(),
             renewal,
         };
@@ -108,6 +120,15 @@ impl SavedCredentials {
     /// Refreshes and saves the token without user interaction. Returns `false` if that is not
     /// possible.
     pub(crate) fn renew(&mut self) -> Result<bool, CommandError> {
+        if let Some(refresh_token) = self.refresh_token.clone() {
+            let request = RefreshRequest { refresh_token };
+            let access = call_unauthenticated(&self.location(), async |mut client| {
+                client.refresh(request.clone()).await
+            })?;
+            self.token = access.token;
+            self.write_if_possible();
+            return Ok(true);
+        }
         if self.renewal.is_none() {
             return Ok(false);
         }
@@ -159,10 +180,10 @@ impl SavedCredentials {
         Ok(true)
     }
 
-    /// The token, unless it is refreshed through an identity provider.
+    /// The refresh token, unless the account is from an identity provider.
     #[cfg(feature = "cluster")]
-    pub(crate) fn static_token(&self) -> Option<&str> {
-        self.renewal.is_none().then_some(&self.token)
+    pub(crate) fn refresh_token(&self) -> Option<&str> {
+        self.refresh_token.as_deref()
     }
 
     pub(crate) fn location(&self) -> Location {
@@ -179,7 +200,10 @@ impl SavedCredentials {
                 .parse::<SocketAddr>()
                 .map_or(true, |address| !address.ip().is_loopback())
         };
-        let public: Vec<String> = self.addresses.iter().filter(is_public).cloned().collect();
+        let public: Vec<String> = match &self.public_url {
+            Some(url) => vec![url.clone()],
+            None => self.addresses.iter().filter(is_public).cloned().collect(),
+        };
         let addresses = if public.is_empty() {
             self.addresses.clone()
         } else {
@@ -195,9 +219,35 @@ impl SavedCredentials {
         &self.token
     }
 
-    /// The same credentials, with other addresses.
-    pub(crate) fn with_addresses(self, addresses: Vec<String>) -> Self {
-        Self { addresses, ..self }
+    /// The same credentials after a key rotation.
+    pub(crate) fn with_ca_certificate(self, ca_certificate: String) -> Self {
+        Self {
+            ca_certificate,
+            ..self
+        }
+    }
+
+    /// The same credentials with the current CA and servers, which the cluster has reported at the
+    /// address `own`.
+    pub(crate) fn updated(&self, status: runi_api::v1::Status, own: &str) -> Self {
+        let mut login = self.clone();
+        login.public_url = Some(status.public_url).filter(|url| !url.is_empty());
+        if let Some(keys) = status.keys {
+            login = login.with_ca_certificate(keys.ca_certificate);
+        }
+
+        let servers: Vec<String> = status.servers.into_iter().map(|it| it.address).collect();
+        let is_known = servers
+            .iter()
+            .all(|address| self.addresses.contains(address))
+            && servers.len() == self.addresses.len();
+        // Behind a proxy, the servers' own addresses are unreachable.
+        if !is_known && !servers.is_empty() && !is_url(own) {
+            // Keep the working address, since the advertised ones may be unreachable from here.
+            let others = servers.into_iter().filter(|address| address != own);
+            login.addresses = std::iter::once(own.to_owned()).chain(others).collect();
+        }
+        login
     }
 
     /// Saves these as the user's credentials. Existing credentials for another cluster are backed
@@ -238,10 +288,16 @@ impl SavedCredentials {
     }
 
     /// The credentials of another account for the same cluster.
-    pub(crate) fn for_account(self, token: String, key: &SigningKey) -> Result<Self, CommandError> {
+    pub(crate) fn for_account(
+        self,
+        token: String,
+        refresh_token: Option<String>,
+        key: &SigningKey,
+    ) -> Result<Self, CommandError> {
         let addresses = self.public_location().addresses;
         Ok(Self {
             token,
+            refresh_token,
             signing_key: key.to_plain_pem()?.to_string(),
             renewal: None,
             addresses,
@@ -280,10 +336,16 @@ impl SavedCredentials {
     pub(crate) fn write(&self) -> Result<(), CommandError> {
         let path = Self::path()?;
         // Replace the file atomically, so that a crash cannot lose the token.
-        let temporary = path.with_extension("new");
-        let _ = std::fs::remove_file(&temporary);
+        let temporary = path.with_extension(format!("new-{}", uuid::Uuid::new_v4()));
         self.write_to(&temporary)?;
         std::fs::rename(&temporary, &path).map_err(CommandError::io("write", &path))
+    }
+
+    /// Saves what the next command could also find out again. The file may be read-only.
+    pub(crate) fn write_if_possible(&self) {
+        if let Err(error) = self.write() {
+            tracing::debug!(message = error.message, "the credentials cannot be updated");
+        }
     }
 
     pub(crate) fn write_to(&self, path: &Path) -> Result<(), CommandError> {
@@ -293,11 +355,6 @@ impl SavedCredentials {
             .unwrap_or(Path::new("."));
         runi_state::create_private_file(directory, path, &serde_json::to_vec_pretty(self)?)
             .map_err(CommandError::io("write", path))
-    }
-
-    #[cfg(feature = "cluster")]
-    pub(crate) fn ca_certificate(&self) -> &str {
-        &self.ca_certificate
     }
 
     /// Makes `address` the first server to try.

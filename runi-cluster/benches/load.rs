@@ -188,21 +188,24 @@ async fn simulate_agent(
         .first()
         .ok_or("the token has no address")?;
     let mut nodes = NodesClient::new(secure_channel(address, &join_token.ca_certificate)?);
+    let key = rcgen::KeyPair::generate()?;
     let joined = nodes
         .join(JoinRequest {
             secret: join_token.secret.clone(),
             name: name.clone(),
             server: false,
-            attempt: name.clone(),
+            public_key: key.public_key_raw().to_vec().into(),
+            recipient: String::new(),
         })
         .await?
         .into_inner();
 
+    let chain = joined.certificate.unwrap_or_default().chain;
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&join_token.ca_certificate))
         .domain_name(SERVER_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
-        .tls_config(tls.identity(Identity::from_pem(joined.certificate, joined.key)))?;
+        .tls_config(tls.identity(Identity::from_pem(chain, key.serialize_pem())))?;
 
     let capacity = Some(Resources {
         cpu_milli: 64_000,

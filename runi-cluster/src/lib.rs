@@ -11,7 +11,7 @@
 //! | Layer | Responsibility | Entry points |
 //! |---|---|---|
 //! | `store` | [Raft], transactions, leases, typed keys, mTLS | `Barn`, `Table` |
-//! | `auth` | accounts, tokens, OIDC, RBAC, secrets, audit log | `Auth`, `SecretStore` |
+//! | `auth` | accounts, tokens, OIDC, RBAC, keys, secrets, audit log | `Auth`, `SecretStore` |
 //! | `membership` | join tokens, draining, removal, backups | `NodeRegistry` |
 //! | `deploy` | artifacts, plans, approvals, overrides | `ArtifactStore`, `Approvals` |
 //! | `catalog` | datasets, run history, cost, budgets | `CatalogCache` |
@@ -30,7 +30,7 @@
 //!
 //! async fn bootstrap(options: &ServerOptions, public_key: String) -> Result<(), NodeError> {
 //!     let server = ClusterServer::start(options).await?;
-//!     let credentials = server.create_credentials("admin", public_key).await?;
+//!     let (credentials, _refresh_token) = server.create_credentials("admin", public_key).await?;
 //!     assert_eq!(credentials.address, server.local_address());
 //!
 //!     server.stop().await;
@@ -49,13 +49,16 @@ mod server;
 mod store;
 mod util;
 
+pub use auth::encryption::InvalidRecipient;
 pub use deploy::sandbox::SliceLauncher;
-pub use membership::backup::restore;
+pub use membership::backup::BackupSchedule;
 pub use membership::error::NodeError;
 pub use membership::leave::{has_left, is_leaving, leave, lock_state_directory};
 pub use membership::local_node::{join, join_as_agent, store_certificate, store_server_addresses};
+pub use membership::node_key::{KeyProtection, NodeKeyError};
+pub use membership::restore::{BackupKey, RestoreSource, restore};
 pub use scheduling::autoscaler::AutoscalerConfig;
-pub use server::{ClusterServer, ServerOptions};
+pub use server::{CertificateFiles, ClusterServer, ServerOptions};
 pub use store::BarnError;
 pub use store::format::NewerFormat;
 pub use store::tls::NodeIdentity;

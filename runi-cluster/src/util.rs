@@ -29,3 +29,15 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .await
         .map_err(|error| Status::internal(error.to_string()))?
 }
+
+/// A command that the system's shell interprets.
+pub(crate) fn shell_command(text: &str) -> tokio::process::Command {
+    let (shell, option) = if cfg!(windows) {
+        ("cmd", "/C")
+    } else {
+        ("sh", "-c")
+    };
+    let mut command = tokio::process::Command::new(shell);
+    command.args([option, text]);
+    command
+}

@@ -140,7 +140,7 @@ pub(crate) enum Command {
     /// Show datasets, runs and lineage in a browser
     Dashboard(dashboard::DashboardArgs),
     /// Start a cluster server on this node
-    Up(up::UpArgs),
+    Up(Box<up::UpArgs>),
     /// Manage a cluster's nodes, access, secrets and deployments
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

@@ -1,7 +1,7 @@
 //! Starts the agent of this node and keeps it connected to the servers.
 
 use crate::cli::GlobalArgs;
-use crate::commands::cluster::agent::{AgentArgs, NodeArgs, StateArgs};
+use crate::commands::cluster::agent::{AgentArgs, NodeArgs, NodeKeyArgs, StateArgs};
 use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
@@ -9,16 +9,15 @@ use crate::shell::{Shell, StatusTone};
 use runi_agent::{Agent, DataDirectory, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
-    NodeIdentity, has_left, is_leaving, join_as_agent, lock_state_directory, store_certificate,
-    store_server_addresses,
+    KeyProtection, NodeIdentity, has_left, is_leaving, join_as_agent, lock_state_directory,
+    store_certificate, store_server_addresses,
 };
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tonic::transport::Channel;
 
 /// Checks that no herd's private data directory is inside one that other herds can access.
 fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
@@ -76,6 +75,23 @@ impl StateArgs {
     }
 }
 
+impl NodeKeyArgs {
+    pub(crate) fn protection(&self, global: &GlobalArgs) -> Result<KeyProtection, CommandError> {
+        if let Some(file) = &self.key_passphrase_file {
+            let passphrase = crate::files::read_passphrase(&global.directory().join(file))?;
+            return Ok(KeyProtection::Passphrase(passphrase));
+        }
+
+        let commands = self
+            .key_wrap_command
+            .clone()
+            .zip(self.key_unwrap_command.clone());
+        Ok(commands.map_or(KeyProtection::None, |(wrap, unwrap)| {
+            KeyProtection::Commands { wrap, unwrap }
+        }))
+    }
+}
+
 impl NodeArgs {
     /// Resolves each `--data [HERD=]DIR` against the directory of `-C`.
     pub(super) fn data_directories(
@@ -121,9 +137,8 @@ impl NodeArgs {
     /// Starts this node's agent, and prints its data directories.
     pub(crate) fn start(
         &self,
-        identity: Arc<NodeIdentity>,
+        connector: StoredServers,
         servers: &[String],
-        directory: &Path,
         data: Vec<DataDirectory>,
         shell: &Shell,
     ) -> Result<Arc<Agent>, CommandError> {
@@ -150,9 +165,10 @@ impl NodeArgs {
             shell.warn("this node has no data directory; add one with `--data DIR`");
         }
 
+        let directory = &connector.directory.clone();
         let (listener, executor_address) = self.executor_port()?.unzip();
         let options = runi_agent::AgentOptions {
-            name: identity.name().to_owned(),
+            name: connector.identity.name().to_owned(),
             program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
             directory: directory.join("agent"),
             data,
@@ -162,12 +178,8 @@ impl NodeArgs {
             executor_address,
             engine: crate::workspace::engine,
         };
-        let known = StoredServers {
-            identity: Mutex::new(identity),
-            directory: directory.to_owned(),
-        };
 
-        let agent = Agent::new(options, Box::new(known), servers)
+        let agent = Agent::new(options, Box::new(connector), servers)
             .map_err(CommandError::io("write", directory))?;
         if let Some(listener) = listener {
             let accepting = agent.accept_peers(listener);
@@ -181,21 +193,17 @@ impl NodeArgs {
 }
 
 /// Connects the agent to servers with the identity and addresses in the state directory.
-struct StoredServers {
-    identity: Mutex<Arc<NodeIdentity>>,
-    directory: PathBuf,
-}
-
-impl StoredServers {
-    fn identity(&self) -> MutexGuard<'_, Arc<NodeIdentity>> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+pub(crate) struct StoredServers {
+    pub identity: Arc<NodeIdentity>,
+    pub directory: PathBuf,
+    /// A server keeps its identity current by itself.
+    pub is_server: bool,
 }
 
 #[tonic::async_trait]
 impl ServerConnector for StoredServers {
-    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError> {
-        self.identity().channel(address)
+    fn connect(&self, address: &str) -> Result<runi_api::AgentClient, runi_api::ConnectError> {
+        self.identity.agent_client(address)
     }
 
     fn store_addresses(&self, addresses: &[String]) {
@@ -204,16 +212,19 @@ impl ServerConnector for StoredServers {
         }
     }
 
-    fn renew(&self, certificate: &Certificate) -> bool {
-        if self.identity().is_server() {
-            return false;
+    fn has_ca(&self, ca_certificate: &str) -> bool {
+        self.identity.ca_certificate() == ca_certificate
+    }
+
+    fn renew(&self, certificate: Certificate) {
+        if self.is_server {
+            return;
         }
-        if let Err(error) = store_certificate(&self.directory, certificate) {
+
+        let stored = store_certificate(&self.directory, &certificate);
+        if let Err(error) = self.identity.install(certificate).and(stored) {
             tracing::warn!(%error, "the new certificate cannot be stored");
         }
-        let renewed = self.identity().renewed(certificate);
-        *self.identity() = Arc::new(renewed);
-        true
     }
 }
 
@@ -294,17 +305,18 @@ pub(crate) fn run_agent(
     let _state_lock =
         lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
 
+    let protection = node.local.key.protection(global)?;
+
     runtime()?.block_on(async {
-        let (identity, servers) =
-            join_as_agent(&directory, &node.local.name(), node.join.as_ref()).await?;
+        let (name, token) = (node.local.name(), node.join.as_ref());
+        let (identity, servers) = join_as_agent(&directory, &name, token, &protection).await?;
         let identity = Arc::new(identity);
-        let agent = node.start(
-            Arc::clone(&identity),
-            &servers,
-            &directory,
-            node.data_directories(global)?,
-            shell,
-        )?;
+        let connector = StoredServers {
+            identity: Arc::clone(&identity),
+            directory: directory.clone(),
+            is_server: false,
+        };
+        let agent = node.start(connector, &servers, node.data_directories(global)?, shell)?;
 
         shell.status(
             StatusTone::Good,

@@ -4,9 +4,11 @@ use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::StateArgs;
 use crate::commands::cluster::nodes::{JoinArgs, LeaveArgs, RestoreArgs};
 use crate::error::{CommandError, Exit};
+use crate::files::read_passphrase;
 use crate::host::runtime;
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
+use runi_cluster::{BackupKey, RestoreSource};
 
 pub(crate) fn join(
     args: &JoinArgs,
@@ -20,6 +22,7 @@ pub(crate) fn join(
         &name,
         &args.token,
         !args.agent,
+        &args.node.key.protection(global)?,
     ))?;
     let start = if args.agent {
         "cluster agent"
@@ -45,6 +48,7 @@ pub(crate) fn leave(
     let directory = StateArgs {
         name: None,
         state: args.state.clone(),
+        key: args.key.clone(),
     }
     .directory(global)?;
     let waiting = |runs| {
@@ -54,7 +58,8 @@ pub(crate) fn leave(
             &format!("for {} to finish", plural(runs, "run")),
         )
     };
-    let name = runtime()?.block_on(runi_cluster::leave(&directory, waiting))?;
+    let protection = args.key.protection(global)?;
+    let name = runtime()?.block_on(runi_cluster::leave(&directory, &protection, waiting))?;
     shell.status(
         StatusTone::Good,
         "Left",
@@ -63,17 +68,42 @@ pub(crate) fn leave(
     Ok(Exit::Ok)
 }
 
+fn restore_source(args: &RestoreArgs, global: &GlobalArgs) -> Result<RestoreSource, CommandError> {
+    let resolve = |path| global.directory().join(path);
+    let path = resolve(&args.source);
+
+    let key = match (&args.identity, &args.passphrase_file) {
+        (Some(identity), _) => Some(BackupKey::IdentityFile(resolve(identity))),
+        (_, Some(file)) => Some(BackupKey::Passphrase(read_passphrase(&resolve(file))?)),
+        (None, None) => None,
+    };
+    match (path.is_dir(), key) {
+        (true, None) => Ok(RestoreSource::StateDirectory(path)),
+        (false, Some(key)) => Ok(RestoreSource::Backup { file: path, key }),
+        (true, Some(_)) => Err(CommandError::usage(format!(
+            "`{}` is not a backup",
+            path.display()
+        ))
+        .hint("a state directory is unlocked with `--key-passphrase-file`, if it needs one")),
+        (false, None) => Err(CommandError::usage("a backup is encrypted")
+            .hint("decrypt it with `--identity FILE` or `--passphrase-file FILE`")),
+    }
+}
+
 pub(crate) fn restore(
     args: &RestoreArgs,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let directory = args.node.directory(global)?;
-    runi_cluster::restore(
-        &global.directory().join(&args.file),
+    let source = restore_source(args, global)?;
+    let (name, protection) = (args.node.name(), args.node.key.protection(global)?);
+    runtime()?.block_on(runi_cluster::restore(
+        &source,
         &directory,
-        &args.node.name(),
-    )?;
+        &name,
+        &protection,
+    ))?;
 
     shell.status(
         StatusTone::Good,
@@ -83,7 +113,7 @@ pub(crate) fn restore(
             directory.display()
         ),
     );
-    shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
+    shell.warn("accounts, tokens and secrets are as the backup or the server last knew them");
     shell.help(
         "repeat any later revocations and secret changes; an outdated mask key produces \
          different hashes",

@@ -1,6 +1,6 @@
 //! Starts a cluster server with its embedded agent, and saves the bootstrap user's credentials.
 
-use super::agent::{protect_memory, serve};
+use super::agent::{StoredServers, protect_memory, serve};
 use crate::cli::GlobalArgs;
 use crate::commands::up::UpArgs;
 use crate::commands::up::autoscale::AutoscaleArgs;
@@ -11,14 +11,16 @@ use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
 use runi_agent::{Agent, DataDirectory};
 use runi_cluster::{
-    AutoscalerConfig, ClusterServer, NodeError, SliceLauncher, lock_state_directory,
+    AutoscalerConfig, BackupSchedule, CertificateFiles, ClusterServer, NodeError, ServerOptions,
+    SliceLauncher, lock_state_directory,
 };
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
 use runi_telemetry::Telemetry;
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl From<NodeError> for CommandError {
     fn from(error: NodeError) -> Self {
@@ -38,7 +40,6 @@ pub(crate) fn run_server(
         );
     }
 
-    let autoscaler = args.autoscale.autoscaler()?;
     let node = &args.node;
     let directory = node.local.directory(global)?;
     let mut data = node.data_directories(global)?;
@@ -51,25 +52,9 @@ pub(crate) fn run_server(
     let _state_lock =
         lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
     let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
+    let options = server_options(args, global, &directory, &exports)?;
 
     runtime()?.block_on(async {
-        let options = runi_cluster::ServerOptions {
-            directory: directory.clone(),
-            name: node.local.name(),
-            listen: args.listen,
-            address: args.address.clone(),
-            join: node.join.clone(),
-            issuer: args
-                .issuer
-                .as_ref()
-                .map(|issuer| issuer.trim_end_matches('/').to_owned()),
-            dashboard_hosts: args.dashboard_hosts.clone(),
-            max_calls: args.rate_limit,
-            autoscaler,
-            engine: workspace::engine,
-            telemetry: Arc::clone(&exports),
-        };
-
         let server = ClusterServer::start(&options).await?;
         if server.is_bootstrap_node() {
             login(&server, shell).await;
@@ -93,13 +78,12 @@ pub(crate) fn run_server(
             &format!("`{}` for the state", directory.display()),
         );
 
-        let agent = node.start(
-            server.identity(),
-            &server.servers(),
-            &directory,
-            data,
-            shell,
-        )?;
+        let connector = StoredServers {
+            identity: server.identity(),
+            directory: directory.clone(),
+            is_server: true,
+        };
+        let agent = node.start(connector, &server.servers(), data, shell)?;
         server.enable_deployments(directory.join("builds"), launcher(Arc::clone(&agent)));
         if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");
@@ -118,6 +102,46 @@ pub(crate) fn run_server(
         server.stop().await;
         telemetry::close(&exports, shell);
         Ok(Exit::Ok)
+    })
+}
+
+fn server_options(
+    args: &UpArgs,
+    global: &GlobalArgs,
+    directory: &Path,
+    exports: &Arc<Telemetry>,
+) -> Result<ServerOptions, CommandError> {
+    let resolve = |path: &PathBuf| global.directory().join(path);
+    let certificate = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
+    let backups = &args.backups;
+
+    Ok(ServerOptions {
+        directory: directory.to_owned(),
+        name: args.node.local.name(),
+        listen: args.listen,
+        address: args.address.clone(),
+        join: args.node.join.clone(),
+        key_protection: args.node.local.key.protection(global)?,
+        certificate: certificate.map(|(chain, key)| CertificateFiles {
+            chain: resolve(chain),
+            key: resolve(key),
+        }),
+        public_url: args.public_url.clone(),
+        backups: backups.backup_dir.as_ref().map(|directory| BackupSchedule {
+            directory: resolve(directory),
+            recipients: backups.backup_recipients.clone(),
+            interval: Duration::from_secs(backups.backup_every.into()),
+            keep: backups.backup_keep,
+        }),
+        issuer: args
+            .issuer
+            .as_ref()
+            .map(|issuer| issuer.trim_end_matches('/').to_owned()),
+        dashboard_hosts: args.dashboard_hosts.clone(),
+        max_calls: args.rate_limit,
+        autoscaler: args.autoscale.autoscaler()?,
+        engine: workspace::engine,
+        telemetry: Arc::clone(exports),
     })
 }
 
@@ -153,7 +177,10 @@ async fn login(server: &ClusterServer, shell: &Shell) {
 
 async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
     match known_login(server)? {
-        Some(login) => login.with_first_address(server.local_address()).write(),
+        Some(login) => login
+            .with_ca_certificate(server.identity().ca_certificate())
+            .with_first_address(server.local_address())
+            .write(),
         None => new_login(server, shell).await,
     }
 }
@@ -165,8 +192,8 @@ async fn check_login(server: &ClusterServer, shell: &Shell) {
         .ok()
         .flatten()
         .filter(|_| server.is_bootstrap_node());
-    if let Some(token) = known.as_ref().and_then(SavedCredentials::static_token)
-        && server.rejects_token(token).await
+    if let Some(token) = known.as_ref().and_then(SavedCredentials::refresh_token)
+        && server.rejects_refresh_token(token).await
     {
         match new_login(server, shell).await {
             Ok(()) => shell.status(
@@ -185,16 +212,16 @@ async fn check_login(server: &ClusterServer, shell: &Shell) {
 
 fn known_login(server: &ClusterServer) -> Result<Option<SavedCredentials>, CommandError> {
     Ok(SavedCredentials::read()?
-        .filter(|login| login.ca_certificate() == server.identity().ca_certificate()))
+        .filter(|login| server.has_had_ca(&login.location().ca_certificate)))
 }
 
 async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
     let key = SigningKey::generate();
     let user = std::env::var("USER").unwrap_or_else(|_| server.name().to_owned());
-    let credentials = server
+    let (credentials, refresh_token) = server
         .create_credentials(&user, key.public().to_base64())
         .await?;
-    SavedCredentials::new(credentials, &key)?.replace(shell)
+    SavedCredentials::new(credentials, refresh_token, &key)?.replace(shell)
 }
 
 fn server_failed(failure: impl Display, directory: &Path) -> CommandError {

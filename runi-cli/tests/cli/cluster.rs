@@ -254,6 +254,29 @@ impl Cluster {
             .unwrap()
     }
 
+    /// Writes a backup, which [`Self::restore`] can decrypt.
+    fn back_up(&self, directory: &Path, file: &str) {
+        let passphrase = self.passphrase_file();
+        let arguments = ["cluster", "backup", file, "--passphrase-file", &passphrase];
+        self.text(directory, &arguments);
+    }
+
+    /// Restores a backup as the node `name`.
+    fn restore(&self, directory: &Path, file: &str, name: &str) -> Output {
+        let (passphrase, state) = (self.passphrase_file(), self.state(name));
+        self.command(directory, &["cluster", "restore", file, "--name", name])
+            .args(["--passphrase-file", &passphrase, "--state"])
+            .arg(state)
+            .output()
+            .unwrap()
+    }
+
+    fn passphrase_file(&self) -> String {
+        let path = self.home.path().join("passphrase");
+        std::fs::write(&path, "correct horse\n").unwrap();
+        path.to_str().unwrap().to_owned()
+    }
+
     fn store_secret(&self, directory: &Path, name: &str) {
         let output = self.set_secret(directory, name);
         assert!(output.status.success(), "{name}: {}", errors(&output));

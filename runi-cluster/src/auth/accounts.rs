@@ -3,13 +3,14 @@
 use super::Auth;
 use super::audit::record;
 use super::caller::Caller;
+use super::sessions::new_refresh_token;
 use super::tokens::StoredToken;
 use crate::store::table::Table;
 use crate::store::{BarnError, Transaction};
 use crate::util::DAY;
 use runi_api::v1 as api;
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use tonic::Status;
 
 pub(crate) const ACCOUNTS: Table<str, AccountRecord> = Table::new("accounts/");
@@ -43,7 +44,7 @@ impl AccountRecord {
 }
 
 impl Auth {
-    /// Creates or updates an account, and returns it with a new token.
+    /// Creates or updates an account, and returns it with new tokens.
     pub(crate) async fn create_account(
         &self,
         name: &str,
@@ -51,7 +52,7 @@ impl Auth {
         days: u32,
         signing_key: String,
         by: &str,
-    ) -> Result<(AccountRecord, String), Status> {
+    ) -> Result<api::NewAccount, Status> {
         let key = ACCOUNTS.key(name);
         let existing = key.get(&self.barn)?;
         let (existing, revision) =
@@ -78,35 +79,37 @@ impl Auth {
             None => requested,
         };
 
+        let stored = StoredToken::new(name, signing_key);
+        let (refresh_token, session) = new_refresh_token()?;
         let unchanged = Transaction::default().require(key, revision);
-        let token = self
-            .create_token(unchanged, name, &account, DAY * days, signing_key, by)
-            .await?;
-        let token = token.ok_or_else(|| {
-            Status::failed_precondition(format!(
+        let transaction = stored.write(unchanged, &session, SystemTime::now() + DAY * days)?;
+        if !self
+            .store_account(transaction, &account, &stored, by)
+            .await?
+        {
+            return Err(Status::failed_precondition(format!(
                 "the account `{name}` was modified concurrently; try again"
-            ))
-        })?;
-        Ok((account, token))
+            )));
+        }
+
+        Ok(api::NewAccount {
+            account: Some(account.to_api(name)),
+            token: self.refresh(&refresh_token)?.token,
+            refresh_token,
+        })
     }
 
-    /// Stores an account, and returns a new token for it. `None` if the conditions of the
-    /// transaction do not hold.
-    pub(crate) async fn create_token(
+    /// Commits an account with a transaction that stores a new token for it. Returns whether the
+    /// conditions of the transaction hold.
+    pub(super) async fn store_account(
         &self,
         transaction: Transaction,
-        name: &str,
         account: &AccountRecord,
-        valid: Duration,
-        signing_key: String,
+        stored: &StoredToken,
         by: &str,
-    ) -> Result<Option<String>, BarnError> {
-        let stored = StoredToken::new(name, signing_key);
-        let (transaction, token) = self.with_token(
-            transaction.try_put(&ACCOUNTS.key(name), account)?,
-            &stored,
-            SystemTime::now() + valid,
-        )?;
+    ) -> Result<bool, BarnError> {
+        let name = &stored.account;
+        let transaction = transaction.try_put(&ACCOUNTS.key(name), account)?;
 
         let mut action = format!("created the token {} for the account `{name}`", stored.id);
         if account.is_admin {
@@ -116,12 +119,8 @@ impl Auth {
             action.push_str(&format!(", in the groups {}", account.groups.join(", ")));
         }
 
-        let is_stored = self
-            .barn
-            .commit(record(transaction, by, action)?)
-            .await?
-            .committed;
-        Ok(is_stored.then_some(token))
+        let outcome = self.barn.commit(record(transaction, by, action)?).await?;
+        Ok(outcome.committed)
     }
 
     /// The current identity of an account. `None` if it was removed or blocked.

@@ -4,14 +4,15 @@ use super::Auth;
 use super::accounts::{ACCOUNTS, AccountRecord};
 use super::audit::record;
 use super::oidc::{self, IdTokenError, VerifiedIdentity};
+use super::tokens::StoredToken;
 use crate::store::table::{Key, Protobuf, Table};
 use crate::store::{BarnError, Transaction};
 use crate::util::blocking;
 use jsonwebtoken::jwk::JwkSet;
-use runi_api::{audience, v1 as api};
+use runi_api::v1 as api;
 use runi_http::oidc::OidcEndpoints;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Mutex;
 use tonic::Status;
 
@@ -143,15 +144,11 @@ impl Auth {
         &self,
         token: &str,
         provider: &api::Provider,
+        audiences: &[&str],
     ) -> Result<VerifiedIdentity, IdTokenError> {
         let keys = self.keys(&provider.issuer, token).await?;
         let key = oidc::key(token, &keys).ok_or(IdTokenError::UnknownKey)?;
-        oidc::verify(
-            token,
-            key,
-            provider,
-            &audience(self.identity.ca_certificate()),
-        )
+        oidc::verify(token, key, provider, audiences)
     }
 
     /// Exchanges an ID token for a cluster token.
@@ -168,8 +165,9 @@ impl Auth {
         let stored =
             stored.ok_or_else(|| rejected(IdTokenError::UntrustedIssuer(issuer.clone())))?;
         let provider = stored.decode()?;
+        let keyring = self.vault.keyring()?;
         let VerifiedIdentity { name, groups } = self
-            .verify(&request.id_token, &provider)
+            .verify(&request.id_token, &provider, &keyring.audiences())
             .await
             .map_err(rejected)?;
 
@@ -202,22 +200,21 @@ impl Auth {
             .require(key(&issuer), stored.revision)
             .require(&account_key, revision);
 
-        let token = self
-            .create_token(
-                unchanged,
-                &name,
-                &account,
-                LOGIN_TTL,
-                request.signing_key,
-                &name,
-            )
-            .await?;
-        let token = token.ok_or_else(|| {
-            Status::aborted(format!("`{name}` was modified concurrently; try again"))
-        })?;
+        let stored = StoredToken::new(&name, request.signing_key);
+        let until = SystemTime::now() + LOGIN_TTL;
+        let (transaction, token) = self.with_token(unchanged, &stored, until)?;
+        if !self
+            .store_account(transaction, &account, &stored, &name)
+            .await?
+        {
+            let message = format!("`{name}` was modified concurrently; try again");
+            return Err(Status::aborted(message));
+        }
+
         Ok(api::NewAccount {
             account: Some(account.to_api(&name)),
             token,
+            refresh_token: String::new(),
         })
     }
 }

@@ -4,22 +4,25 @@
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod caller;
+pub(crate) mod encryption;
 pub(crate) mod herds;
+pub(crate) mod keyring;
 pub(crate) mod logins;
 pub(crate) mod oidc;
 pub(crate) mod rbac;
 pub(crate) mod run_tokens;
 pub(crate) mod secrets;
+pub(crate) mod sessions;
 pub(crate) mod tokens;
 pub(crate) mod vault;
 
-use crate::store::tls::NodeIdentity;
 use crate::store::{Barn, BarnError, Transaction};
 use logins::ProviderKeys;
 use run_tokens::TokenSigner;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
+use vault::Vault;
 
 /// Adds the cleanup for a deleted account, given by name, to the transaction that deletes it.
 type AccountCleanup = fn(&Barn, Transaction, &str) -> Result<Transaction, BarnError>;
@@ -28,7 +31,7 @@ type AccountCleanup = fn(&Barn, Transaction, &str) -> Result<Transaction, BarnEr
 #[derive(Clone)]
 pub(crate) struct Auth {
     barn: Barn,
-    identity: Arc<NodeIdentity>,
+    vault: Arc<Vault>,
     pub signer: Arc<TokenSigner>,
     provider_keys: Arc<ProviderKeys>,
     /// The start of the current minute, and each caller's rate-limited audit records since then.
@@ -40,13 +43,13 @@ pub(crate) struct Auth {
 impl Auth {
     pub(crate) fn new(
         barn: Barn,
-        identity: Arc<NodeIdentity>,
+        vault: Arc<Vault>,
         signer: TokenSigner,
         account_cleanup: AccountCleanup,
     ) -> Self {
         Self {
             barn,
-            identity,
+            vault,
             signer: Arc::new(signer),
             provider_keys: Arc::default(),
             audit_counts: Arc::new(Mutex::new((Instant::now(), BTreeMap::new()))),

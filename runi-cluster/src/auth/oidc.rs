@@ -106,12 +106,12 @@ pub(crate) struct VerifiedIdentity {
     pub groups: Vec<String>,
 }
 
-/// Verifies an ID token. `audience` is this cluster's audience.
+/// Verifies an ID token. `audiences` are those of this cluster, one for each generation of its CA.
 pub(crate) fn verify(
     token: &str,
     key: &Jwk,
     provider: &Provider,
-    audience: &str,
+    audiences: &[&str],
 ) -> Result<VerifiedIdentity, IdTokenError> {
     let algorithm = decode_header(token)?.alg;
     if !ALGORITHMS.contains(&algorithm) {
@@ -121,7 +121,12 @@ pub(crate) fn verify(
     let mut validation = Validation::new(algorithm);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     validation.set_issuer(&[&provider.issuer]);
-    validation.set_audience(&[&provider.audience]);
+    // A CI job asks for the audience that follows from the CA in its login string.
+    if audiences.contains(&provider.audience.as_str()) {
+        validation.set_audience(audiences);
+    } else {
+        validation.set_audience(&[&provider.audience]);
+    }
     validation.validate_nbf = true;
     let key = DecodingKey::from_jwk(key)?;
     let claims = decode::<Map<String, Value>>(token, &key, &validation)?.claims;
@@ -139,7 +144,7 @@ pub(crate) fn verify(
     if (is_for_several || claims.contains_key("azp")) && text("azp") != provider.audience {
         return Err(IdTokenError::OtherClient);
     }
-    if claims.contains_key("nonce") && text("nonce") != audience {
+    if claims.contains_key("nonce") && !audiences.contains(&text("nonce").as_str()) {
         return Err(IdTokenError::OtherCluster);
     }
 

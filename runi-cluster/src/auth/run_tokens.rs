@@ -2,7 +2,8 @@
 //! providers. The cluster acts as an OIDC issuer and publishes its key through discovery.
 
 use super::Auth;
-use super::vault::{RUN_TOKENS, Vault};
+use super::keyring::{KeyGeneration, TOKEN_KEY_GRACE};
+use super::vault::Vault;
 use crate::store::BarnError;
 use crate::store::table::{Key, Plain};
 use jsonwebtoken::jwk::Jwk;
@@ -10,7 +11,9 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp
 use runi_api::v1::Run;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex};
 
 pub(crate) const ISSUER: Key<String, Plain> = Key::new("issuer");
 
@@ -20,8 +23,6 @@ pub(crate) const DISCOVERY: &str = "/.well-known/openid-configuration";
 pub(crate) const KEYS: &str = "/.well-known/jwks.json";
 /// The `aud` claim that relying parties must expect.
 const AUDIENCE: &str = "runi";
-/// The token lifetime in seconds. A run's token is issued at its start and never refreshed.
-const VALIDITY: u64 = 12 * 3600;
 
 #[derive(Serialize)]
 struct RunClaims<'r> {
@@ -42,26 +43,44 @@ struct RunClaims<'r> {
 pub(crate) struct TokenSigner {
     /// The issuer URL, if one is configured.
     address: Option<String>,
+    vault: Arc<Vault>,
+    /// The derived keys, by generation.
+    keys: Mutex<BTreeMap<u32, Arc<TokenKey>>>,
+}
+
+struct TokenKey {
     private: EncodingKey,
     public: Jwk,
 }
 
 impl TokenSigner {
-    pub(crate) fn new(vault: &Vault, address: Option<String>) -> io::Result<Self> {
-        let key = vault.signing_key(RUN_TOKENS)?;
+    pub(crate) fn new(vault: Arc<Vault>, address: Option<String>) -> Self {
+        Self {
+            address,
+            vault,
+            keys: Mutex::default(),
+        }
+    }
+
+    fn key(&self, generation: &KeyGeneration) -> io::Result<Arc<TokenKey>> {
+        let mut keys = runi_model::lock(&self.keys);
+        if let Some(known) = keys.get(&generation.number) {
+            return Ok(Arc::clone(known));
+        }
+
+        let key = generation.token_key()?;
         let private = EncodingKey::from_ec_der(&key.to_der().map_err(io::Error::other)?);
         let mut public =
             Jwk::from_encoding_key(&private, Algorithm::ES256).map_err(io::Error::other)?;
         public.common.key_id = Some(key.public().fingerprint());
-        Ok(Self {
-            address,
-            private,
-            public,
-        })
+
+        let key = Arc::new(TokenKey { private, public });
+        keys.insert(generation.number, Arc::clone(&key));
+        Ok(key)
     }
 
-    /// Issues the token for a run. `issuer` comes from [`Auth::issuer`].
-    pub(crate) fn token(&self, run: &Run, issuer: &str) -> io::Result<String> {
+    /// Issues the token for a run, which is never refreshed. `issuer` comes from [`Auth::issuer`].
+    pub(crate) fn token(&self, run: &Run, issuer: &str) -> Result<String, BarnError> {
         let Run {
             herd,
             workspace,
@@ -78,7 +97,7 @@ impl TokenSigner {
             ),
             aud: AUDIENCE,
             iat: now,
-            exp: now + VALIDITY,
+            exp: now + TOKEN_KEY_GRACE.as_secs(),
             jti: &run.id,
             herd,
             workspace,
@@ -90,17 +109,22 @@ impl TokenSigner {
     }
 
     /// Signs claims as a JSON Web Token.
-    pub(crate) fn sign(&self, claims: &impl Serialize) -> io::Result<String> {
+    pub(crate) fn sign(&self, claims: &impl Serialize) -> Result<String, BarnError> {
+        let key = self.key(&self.vault.keyring()?.current)?;
         let header = Header {
-            kid: self.public.common.key_id.clone(),
+            kid: key.public.common.key_id.clone(),
             ..Header::new(Algorithm::ES256)
         };
-        encode(&header, claims, &self.private).map_err(io::Error::other)
+        Ok(encode(&header, claims, &key.private).map_err(io::Error::other)?)
     }
 
-    /// The public keys (RFC 7517).
-    pub(crate) fn keys(&self) -> Value {
-        json!({ "keys": [self.public] })
+    /// The public keys (RFC 7517), including replaced ones that are still in their grace period.
+    pub(crate) fn keys(&self) -> Result<Value, BarnError> {
+        let mut keys = Vec::new();
+        for generation in self.vault.keyring()?.token_generations() {
+            keys.push(self.key(generation)?.public.clone());
+        }
+        Ok(json!({ "keys": keys }))
     }
 }
 

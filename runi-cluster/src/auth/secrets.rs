@@ -1,7 +1,8 @@
 //! The secrets of each herd in each environment, versioned and encrypted at rest.
 
 use super::audit::{only, record_for};
-use super::vault::{SecretLabel, Vault, random};
+use super::keyring::{SecretLabel, random};
+use super::vault::Vault;
 use crate::store::keys::HerdId;
 use crate::store::table::{Nested, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
@@ -258,18 +259,18 @@ impl SecretStore {
             changed: SystemTime::now(),
             changed_by: by.to_owned(),
             is_generated,
-            sealed: STANDARD.encode(self.vault.seal(label, &value)?),
+            sealed: STANDARD.encode(self.vault.keyring()?.seal(label, &value)?),
         }))
     }
 
-    fn open(&self, stored: &SecretVersion) -> io::Result<Zeroizing<Vec<u8>>> {
+    fn open(&self, stored: &SecretVersion) -> Result<Zeroizing<Vec<u8>>, BarnError> {
         let label = SecretLabel {
             herd: &stored.herd,
             name: &stored.name,
             version: stored.version,
         };
         let sealed = STANDARD.decode(&stored.sealed).map_err(io::Error::other)?;
-        self.vault.open_sealed(label, &sealed)
+        Ok(self.vault.keyring()?.open_sealed(label, &sealed)?)
     }
 
     /// All secrets without their values: the current version of each, or all of them.
@@ -296,7 +297,7 @@ impl SecretStore {
 
         // The name of a herd can have slashes, too.
         let is_own = stored.herd == *herd && stored.name == name;
-        Ok(is_own.then(|| self.open(&stored)).transpose()?)
+        is_own.then(|| self.open(&stored)).transpose()
     }
 
     /// Resolves the secrets that a run needs. `references` maps each one to whether it is generated

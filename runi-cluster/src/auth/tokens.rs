@@ -1,5 +1,5 @@
-//! Account tokens: [JWTs](https://www.rfc-editor.org/rfc/rfc7519) that the cluster issues and
-//! accepts.
+//! The stored tokens of accounts. Logins and scoped tokens are
+//! [JWTs](https://www.rfc-editor.org/rfc/rfc7519); [`super::sessions`] has the refresh tokens.
 //!
 //! The store holds the hash and the claims of every valid token. Authentication is a lookup by
 //! hash, with no parsing or signature check, and deleting the entry revokes the token.
@@ -74,6 +74,19 @@ impl StoredToken {
         }
     }
 
+    /// Adds the token to a transaction, under a lease that ends at `until`.
+    pub(super) fn write(
+        &self,
+        transaction: Transaction,
+        key: &str,
+        until: SystemTime,
+    ) -> Result<Transaction, BarnError> {
+        let key = TOKENS.key(key);
+        Ok(transaction
+            .try_put(&key, self)?
+            .grant(&self.id, until, [key]))
+    }
+
     pub(crate) fn to_api(&self, until: SystemTime) -> api::Token {
         api::Token {
             id: self.id.clone(),
@@ -118,7 +131,7 @@ pub(crate) fn token_hash(token: &str) -> String {
     blake3::hash(token.as_bytes()).to_hex().to_string()
 }
 
-fn invalid() -> Status {
+pub(super) fn invalid_token() -> Status {
     Status::unauthenticated("the token has expired, was revoked, or is not valid here")
 }
 
@@ -138,18 +151,15 @@ impl Auth {
         let token = self.signer.sign(&AccountClaims {
             iss: self.issuer()?,
             sub: format!("account:{}", stored.account),
-            aud: audience(self.identity.ca_certificate()),
+            aud: audience(&self.vault.keyring()?.ca.certificate),
             iat: seconds(SystemTime::now()),
             exp: seconds(until),
             jti: &stored.id,
             scope: stored.scope.as_ref(),
         })?;
 
-        let key = TOKENS.key(&token_hash(&token));
         Ok((
-            transaction
-                .try_put(&key, stored)?
-                .grant(&stored.id, until, [key]),
+            stored.write(transaction, &token_hash(&token), until)?,
             token,
         ))
     }
@@ -192,8 +202,8 @@ impl Auth {
 
     /// Resolves a token hash to a caller with the account's current permissions.
     pub(crate) fn authenticate(&self, key: &str) -> Result<Caller, Status> {
-        let (StoredToken { account, scope, .. }, _) = self.token(key)?.ok_or_else(invalid)?;
-        let caller = self.caller(&account)?.ok_or_else(invalid)?;
+        let (StoredToken { account, scope, .. }, _) = self.token(key)?.ok_or_else(invalid_token)?;
+        let caller = self.caller(&account)?.ok_or_else(invalid_token)?;
         Ok(Caller {
             is_admin: caller.is_admin && scope.is_none(),
             token: key.to_owned(),
@@ -225,7 +235,7 @@ impl Auth {
         valid: Duration,
         signing_key: String,
     ) -> Result<api::NewToken, Status> {
-        let (_, latest) = self.token(&caller.token)?.ok_or_else(invalid)?;
+        let (_, latest) = self.token(&caller.token)?.ok_or_else(invalid_token)?;
         let until = latest.min(SystemTime::now() + valid);
 
         let plain = StoredToken::new(&caller.name, signing_key);

@@ -10,7 +10,7 @@ use super::sandbox::Sandbox;
 use crate::auth::Auth;
 use crate::auth::audit::{AuditReaders, record};
 use crate::auth::caller::Caller;
-use crate::auth::vault::{self, Vault};
+use crate::auth::vault::Vault;
 use crate::store::table::{Nested, Plain, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::{DAY, blocking};
@@ -21,12 +21,11 @@ use runi_lang::workspace::manifest::TrustSettings;
 use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
 use runi_sbom::{
-    Artifact, ArtifactError, ArtifactReference, ArtifactSigner, Attestation, SigningKey,
-    Verification, verify, verify_with_detached,
+    Artifact, ArtifactError, ArtifactReference, ArtifactSigner, Attestation, Verification, verify,
+    verify_with_detached,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tempfile::TempDir;
@@ -130,17 +129,24 @@ impl ArtifactStore {
         }
     }
 
-    fn own_key(&self) -> io::Result<SigningKey> {
-        self.vault.signing_key(vault::ARTIFACTS)
+    /// The public keys with which the cluster has countersigned artifacts, by name.
+    fn own_keys(&self) -> Result<BTreeMap<String, String>, BarnError> {
+        let keyring = self.vault.keyring()?;
+        let keys = keyring.generations().map(|generation| {
+            let name = format!("{OWN_KEY}-{}", generation.number);
+            (name, generation.artifact_public_key.clone())
+        });
+        Ok(keys.collect())
     }
 
     /// The policy for `runi run --policy`, which admits only artifacts that the cluster has
     /// countersigned.
-    pub(crate) fn run_policy(&self) -> io::Result<String> {
-        let public = self.own_key()?.public().to_base64();
-        Ok(format!(
-            "[keys.{OWN_KEY}]\npublic = \"{public}\"\n\n[policy]\nrequire = []\nallow_uncommitted = true\n"
-        ))
+    pub(crate) fn run_policy(&self) -> Result<String, BarnError> {
+        let mut text = "[policy]\nrequire = []\nallow_uncommitted = true\n".to_owned();
+        for (name, public) in self.own_keys()? {
+            text.push_str(&format!("\n[keys.{name}]\npublic = \"{public}\"\n"));
+        }
+        Ok(text)
     }
 
     /// Stores an artifact if the caller may deploy its workspace, and its signatures satisfy the
@@ -279,7 +285,7 @@ impl ArtifactStore {
             .map(|revision| format!("{revision:.64}{changed}"))
             .unwrap_or_default();
 
-        let signer = ArtifactSigner::Key(self.own_key()?);
+        let signer = ArtifactSigner::Key(self.vault.keyring()?.current.artifact_key()?);
         let statement = Attestation::accepted(&artifact, by);
         let archive = blocking(move || {
             let reject = |error: ArtifactError| Status::invalid_argument(error.to_string());
@@ -381,13 +387,14 @@ impl ArtifactStore {
     /// Opens an artifact that the cluster has accepted.
     pub(crate) async fn open(&self, digest: &str) -> Result<(Artifact, TempDir), Status> {
         let archive = self.archive(digest)?.ok_or_else(|| missing(digest))?;
-        let own_key = trusted_key(&self.own_key()?.public().to_base64());
+        let keys = self.own_keys()?.into_iter();
+        let keys = keys.map(|(name, public)| (name, trusted_key(&public)));
         let settings = TrustSettings {
             require: BTreeSet::new(),
             allow_uncommitted: true,
             ..TrustSettings::default()
         };
-        let trust = trust_in(BTreeMap::from([(OWN_KEY.to_owned(), own_key)]), settings);
+        let trust = trust_in(keys.collect(), settings);
 
         blocking(move || {
             let (artifact, directory) = unpack(&archive)?;

@@ -1,122 +1,156 @@
-//! Backup and restore.
-//!
-//! A backup is one JSON line with the cluster's keys, followed by a snapshot. Anyone who has the
-//! file can decrypt all secrets.
+//! Backups. Each is an [age](https://age-encryption.org/v1) file that contains one JSON line with the
+//! keyring, followed by a snapshot.
 
-use super::error::NodeError;
-use super::local_node::{LocalNode, store_directory};
-use super::registry::{NODES, NodeRecord, NodeRegistry};
+use super::registry::NodeRegistry;
 use crate::auth::audit::record;
-use crate::store::format::{self, FORMAT};
-use crate::store::tls::CertificateAuthority;
+use crate::auth::encryption::Recipients;
+use crate::auth::keyring::Keyring;
+use crate::store::format::FORMAT;
 use crate::store::{self, BarnError, Transaction};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use runi_model::document::DocumentVersion;
-use runi_state::create_private_file;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
-use std::path::Path;
+use std::io::{self, BufWriter, Read};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::NamedTempFile;
 use tonic::Status;
+use zeroize::Zeroizing;
+
+/// The longest time between two checks of whether a scheduled backup is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
-struct BackupHeader {
+pub(super) struct BackupHeader {
     version: DocumentVersion<FORMAT>,
-    ca_certificate: String,
-    ca_key: String,
-    secrets_key: Vec<u8>,
-    /// The Raft id for the bootstrap node of the restored cluster.
-    next_raft_id: u64,
+    pub keyring: Keyring,
+}
+
+/// Where and how often a server backs up its replica.
+#[derive(Debug, Clone)]
+pub struct BackupSchedule {
+    pub directory: PathBuf,
+    /// The age recipients, such as `age1…`.
+    pub recipients: Vec<String>,
+    pub interval: Duration,
+    /// How many of this server's backups are retained.
+    pub keep: NonZeroUsize,
 }
 
 impl NodeRegistry {
     /// Streams a backup in chunks.
     pub(crate) async fn backup(
         &self,
+        recipients: Recipients,
         by: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, Status>> + Send + 'static, BarnError> {
+        let action = "backed up the cluster state, including all secrets";
         self.barn
-            .commit(record(
-                Transaction::default(),
-                by,
-                "backed up the cluster state, including all secrets",
-            )?)
+            .commit(record(Transaction::default(), by, action)?)
             .await?;
 
-        // Reserve the id before the snapshot is taken.
-        let next_raft_id = self.next_raft_id().await?;
-        let directory = tempfile::tempdir()?;
-        let path = directory.path().join("state");
-        self.barn.copy_to(path.clone()).await?;
+        let backup = self
+            .write_backup(Arc::new(recipients), &std::env::temp_dir())
+            .await?;
+        Ok(store::parts(backup.reopen()?).map(move |part| {
+            // The file exists until the last part is read.
+            let _ = &backup;
+            part.map_err(Status::from)
+        }))
+    }
 
+    /// Backs up the local replica to a temporary file in `directory`.
+    async fn write_backup(
+        &self,
+        recipients: Arc<Recipients>,
+        directory: &Path,
+    ) -> Result<NamedTempFile, BarnError> {
+        let snapshot = self.barn.temporary_snapshot().await?;
+        // Read the keyring second, so that it has every generation that the snapshot uses.
         let header = BackupHeader {
             version: DocumentVersion,
-            ca_certificate: self.ca.certificate.clone(),
-            ca_key: self.ca.key.clone(),
-            secrets_key: self.vault.root_key().to_vec(),
-            next_raft_id,
+            keyring: Keyring::clone(&*self.vault.keyring()?),
         };
-        let mut first = serde_json::to_vec(&header).map_err(io::Error::other)?;
-        first.push(b'\n');
+        let backup = NamedTempFile::new_in(directory)?;
 
-        let parts = store::parts(File::open(&path)?).map(move |part| {
-            // The directory exists until the last part is read.
-            let _ = &directory;
-            part.map_err(Status::from)
-        });
-        Ok(futures::stream::iter([Ok(first.into())]).chain(parts))
+        let encrypt = move || -> io::Result<NamedTempFile> {
+            let header = Zeroizing::new(serde_json::to_vec(&header)?);
+            let plain = header.as_slice().chain(&b"\n"[..]);
+            let plain = plain.chain(File::open(&snapshot)?);
+            recipients.encrypt(plain, BufWriter::new(backup.as_file()))?;
+            backup.as_file().sync_all()?;
+            Ok(backup)
+        };
+        let encrypted = tokio::task::spawn_blocking(encrypt).await;
+        Ok(encrypted.map_err(io::Error::other)??)
+    }
+
+    /// Writes the scheduled backups of the server `name`. Never returns.
+    pub(crate) async fn back_up_regularly(
+        self,
+        name: String,
+        schedule: BackupSchedule,
+        recipients: Recipients,
+    ) {
+        let recipients = Arc::new(recipients);
+        loop {
+            // Copies of a replica that is cut off would displace backups without adding anything.
+            if self.barn.has_leader()
+                && let Err(error) = self.back_up_if_due(&name, &schedule, &recipients).await
+            {
+                let directory = schedule.directory.display();
+                tracing::warn!(target: "runi::waiting", "cannot back up to `{directory}`: {error}");
+            }
+            tokio::time::sleep(schedule.interval.min(CHECK_INTERVAL)).await;
+        }
+    }
+
+    async fn back_up_if_due(
+        &self,
+        name: &str,
+        schedule: &BackupSchedule,
+        recipients: &Arc<Recipients>,
+    ) -> Result<(), BarnError> {
+        let directory = &schedule.directory;
+        std::fs::create_dir_all(directory)?;
+        let earlier = backups_of(name, directory)?;
+        if let Some(newest) = earlier.last() {
+            let age = newest.metadata()?.modified()?.elapsed();
+            if age.is_ok_and(|age| age < schedule.interval) {
+                return Ok(());
+            }
+        }
+
+        let time = chrono::Utc::now().format("%Y%m%dT%H%M%SZ");
+        let path = directory.join(format!("{name}.{time}.backup"));
+        let backup = self.write_backup(Arc::clone(recipients), directory).await?;
+        backup.persist(&path).map_err(io::Error::from)?;
+
+        let expired = earlier.iter().filter(|old| **old != path).rev();
+        for old in expired.skip(schedule.keep.get() - 1) {
+            std::fs::remove_file(old)?;
+        }
+        Ok(())
     }
 }
 
-/// Prepares a directory so that the next [`crate::ClusterServer::start`] bootstraps a cluster from
-/// the backup in `file`. Accounts, secrets and agents stay valid; other servers must rejoin.
-///
-/// # Errors
-/// When the directory is in use, or the file is not a backup that this version can read.
-pub fn restore(file: &Path, directory: &Path, name: &str) -> Result<(), NodeError> {
-    prepare(file, directory, name).map_err(|error| match error.into() {
-        // Report a restore error, because the cluster state does not exist yet.
-        BarnError::Storage(error) => NodeError::Restore(error),
-        error => error.into(),
-    })
-}
-
-fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
-    if LocalNode::read(directory)?.is_some() {
-        return Err(io::Error::other(format!(
-            "`{}` already contains cluster state; use an empty directory",
-            directory.display()
-        )));
+/// The scheduled backups of one server, oldest first. Servers can share a directory.
+fn backups_of(name: &str, directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut backups = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let file = entry.file_name().to_string_lossy().into_owned();
+        let time = file
+            .strip_prefix(&format!("{name}."))
+            .and_then(|rest| rest.strip_suffix("Z.backup"));
+        if time.is_some_and(|time| time.chars().all(|c| c.is_ascii_digit() || c == 'T')) {
+            backups.push(entry.path());
+        }
     }
-
-    let mut reader = BufReader::with_capacity(
-        1 << 20,
-        File::open(file)
-            .map_err(|error| io::Error::other(format!("`{}`: {error}", file.display())))?,
-    );
-    let mut line = Vec::new();
-    (&mut reader).take(1 << 20).read_until(b'\n', &mut line)?;
-    format::check_json(&line, &format!("`{}`", file.display()))?;
-    let header: BackupHeader = serde_json::from_slice(&line)
-        .map_err(|_| io::Error::other(format!("`{}` is not a cluster backup", file.display())))?;
-
-    // Drop the old servers. Agent-only nodes stay registered, and can reconnect to the new cluster.
-    let is_kept = |key: &str, value: &[u8]| {
-        !key.starts_with(NODES.prefix())
-            || serde_json::from_slice::<NodeRecord>(value).is_ok_and(|node| node.raft_id.is_none())
-    };
-    store::restore(&mut reader, &store_directory(directory)?, is_kept)?;
-
-    CertificateAuthority {
-        certificate: header.ca_certificate,
-        key: header.ca_key,
-    }
-    .write(directory)?;
-    create_private_file(
-        directory,
-        &directory.join(crate::auth::vault::FILE),
-        &header.secrets_key,
-    )?;
-    LocalNode::bootstrap(name, header.next_raft_id).write(directory)
+    backups.sort();
+    Ok(backups)
 }

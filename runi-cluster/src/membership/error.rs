@@ -1,5 +1,7 @@
 //! Errors from starting, joining, leaving and restoring a node.
 
+use super::node_key::NodeKeyError;
+use crate::auth::encryption::InvalidRecipient;
 use crate::store::BarnError;
 use std::io;
 use std::net::SocketAddr;
@@ -58,6 +60,16 @@ pub enum NodeError {
     #[error("cannot leave the cluster: {}; try again when `runi cluster status` shows that it is \
          healthy", .0.message())]
     LeaveTimedOut(tonic::Status),
+
+    #[error(transparent)]
+    Key(#[from] NodeKeyError),
+
+    /// The files of `--tls-cert` and `--tls-key` cannot be used.
+    #[error("cannot use the certificate `{}`: {source}", path.display())]
+    Certificate { path: PathBuf, source: io::Error },
+
+    #[error("`--backup-recipient`: {0}")]
+    BackupRecipient(#[from] InvalidRecipient),
 
     /// The backup or the target directory cannot be used.
     #[error(transparent)]

@@ -3,9 +3,9 @@
 
 use super::error::NodeError;
 use super::local_node::{self, LocalNode, RESPONSE_TIMEOUT, STORE_DIRECTORY};
-use crate::store::tls::{CertificateAuthority, NodeIdentity, NodeRole};
+use super::node_key::{self, KeyProtection, NodeKey};
+use crate::store::tls::NodeIdentity;
 use runi_api::v1::LeaveRequest;
-use runi_api::v1::agents_client::AgentsClient;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -60,18 +60,15 @@ pub fn lock_state_directory(directory: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// When the cluster does not respond or needs this server, or when the directory cannot be used.
-pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String, NodeError> {
+pub async fn leave(
+    directory: &Path,
+    protection: &KeyProtection,
+    waiting: impl FnMut(u64),
+) -> Result<String, NodeError> {
     let node =
         LocalNode::read(directory)?.ok_or_else(|| NodeError::NotJoined(directory.to_owned()))?;
-    let identity = match node.raft_id {
-        Some(_) => CertificateAuthority::open(directory, false)?.issue(
-            &node.name,
-            &node.serial,
-            NodeRole::Server,
-            &[],
-        )?,
-        None => local_node::agent_identity(directory, &node)?,
-    };
+    let (key, _) = NodeKey::read(directory, protection).await?;
+    let identity = local_node::stored_identity(directory, &node, &key)?;
     File::create(directory.join(LEAVE_MARKER))?.sync_all()?;
     request_removal(&identity, directory, waiting).await?;
 
@@ -125,11 +122,9 @@ async fn request_removal(
 }
 
 async fn send_leave(identity: &NodeIdentity, address: &str) -> Result<u64, Status> {
-    let mut client = AgentsClient::new(
-        identity
-            .channel(address)
-            .map_err(|error| Status::unavailable(error.to_string()))?,
-    );
+    let mut client = identity
+        .agent_client(address)
+        .map_err(|error| Status::unavailable(error.to_string()))?;
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.leave(LeaveRequest {})).await;
     Ok(response
         .map_err(|_| Status::unavailable(format!("`{address}` did not respond")))??
@@ -142,10 +137,10 @@ fn delete_cluster_files(directory: &Path) -> io::Result<()> {
     // Delete the node file first: without it, the remaining files are never used.
     for name in [
         local_node::FILE,
-        local_node::AGENT_FILE,
-        "ca.key",
-        "ca.pem",
-        crate::auth::vault::FILE,
+        node_key::FILE,
+        local_node::KEYRING_FILE,
+        local_node::CERTIFICATE_FILE,
+        local_node::CA_FILE,
         STORE_DIRECTORY,
     ] {
         let path = directory.join(name);
@@ -161,12 +156,26 @@ fn delete_cluster_files(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Prepares the directory of a node that has left, after another cluster has accepted it.
+/// Finishes an interrupted cleanup, before a node that has left joins again with new keys.
 pub(crate) fn reset_after_leaving(directory: &Path) -> io::Result<()> {
-    if is_leaving(directory) {
-        // An earlier cleanup may have been interrupted.
+    if has_left(directory) {
         delete_cluster_files(directory)?;
+        // A retry of the join needs the same new keys.
+        std::fs::write(directory.join(LEAVE_MARKER), "")?;
+    }
+    Ok(())
+}
+
+/// Lets a node that has left start again, after another cluster has accepted it.
+pub(crate) fn clear_marker(directory: &Path) -> io::Result<()> {
+    if is_leaving(directory) {
         std::fs::remove_file(directory.join(LEAVE_MARKER))?;
     }
     Ok(())
+}
+
+/// Locks the directory of a node that must not be running. `None` if a process uses it.
+pub(crate) fn lock_stopped(directory: &Path) -> io::Result<Option<File>> {
+    let file = lock_file(directory)?;
+    Ok(file.try_lock().is_ok().then_some(file))
 }

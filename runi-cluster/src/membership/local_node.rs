@@ -1,24 +1,25 @@
 //! The state directory of the local node, and the client side of joining a cluster.
 //!
-//! A joining node receives a certificate; a server also receives the CA key and the root key. Both
-//! are stored in the state directory, so the join token is needed only once.
+//! A node generates its own keys, and receives a certificate when it joins. A server also receives
+//! the keyring, encrypted to its key. So the join token is needed only once.
 
 use super::error::NodeError;
 use super::leave::is_leaving;
+use super::node_key::{KeyProtection, NodeKey};
+use crate::auth::encryption::Recipients;
+use crate::auth::keyring::Keyring;
 use crate::store::format::{self, FORMAT};
-use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use crate::store::tls::NodeIdentity;
 use runi_api::v1::nodes_client::NodesClient;
-use runi_api::v1::{Certificate, JoinRequest, JoinResponse, ServerKeys};
+use runi_api::v1::{Certificate, JoinRequest, JoinResponse};
 use runi_api::{JoinToken, is_leader_unavailable, secure_channel};
 use runi_http::RetryPolicy;
 use runi_model::document::DocumentVersion;
-use runi_state::create_private_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tonic::{Code, Status};
-use uuid::Uuid;
 
 /// The subdirectory that holds a server's replica.
 pub(crate) const STORE_DIRECTORY: &str = "barn";
@@ -29,10 +30,12 @@ const JOIN_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1)).ma
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The file that stores the [`LocalNode`].
 pub(crate) const FILE: &str = "node.json";
-/// The certificate and private key of an agent-only node.
-pub(crate) const AGENT_FILE: &str = "node.pem";
-/// The file that holds the join nonce until the join completes.
-const ATTEMPT_FILE: &str = "joining";
+/// The node's certificate chain.
+pub(crate) const CERTIFICATE_FILE: &str = "node.pem";
+/// The certificate of the current CA.
+pub(crate) const CA_FILE: &str = "ca.pem";
+/// The encrypted keyring with which a server first started. Later ones are in its replica.
+pub(crate) const KEYRING_FILE: &str = "keyring.age";
 
 /// The persistent identity of the local node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -41,8 +44,8 @@ pub(crate) struct LocalNode {
     #[serde(default)]
     pub version: DocumentVersion<FORMAT>,
     pub name: String,
-    /// Distinguishes this node from earlier nodes with the same name.
-    pub serial: String,
+    /// The hash of the last join token that the node has used.
+    pub join_token: String,
     /// The Raft id. `None` for agent-only nodes.
     pub raft_id: Option<u64>,
     /// The last known server addresses.
@@ -59,7 +62,7 @@ impl LocalNode {
         Self {
             version: DocumentVersion,
             name: name.to_owned(),
-            serial: Uuid::new_v4().to_string(),
+            join_token: String::new(),
             raft_id: Some(raft_id),
             addresses: Vec::new(),
             is_bootstrap_node: true,
@@ -95,12 +98,16 @@ pub(crate) async fn request_join(
     name: &str,
     as_server: bool,
     own: Option<&str>,
-) -> Result<LocalNode, NodeError> {
+    protection: &KeyProtection,
+) -> Result<(LocalNode, NodeKey), NodeError> {
+    super::leave::reset_after_leaving(directory)?;
+    let key = NodeKey::open_or_create(directory, protection).await?;
     let request = JoinRequest {
         secret: join_token.secret.clone(),
         name: name.to_owned(),
         server: as_server,
-        attempt: join_nonce(directory)?,
+        public_key: key.public.as_bytes().to_vec().into(),
+        recipient: key.recipient(),
     };
     let mut reason = "the join token has no addresses of other nodes".to_owned();
     let others: Vec<&String> = join_token
@@ -119,7 +126,8 @@ pub(crate) async fn request_join(
             let status =
                 match tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request.clone())).await {
                     Ok(Ok(response)) => {
-                        return Ok(accept(response.into_inner(), join_token, directory, name)?);
+                        let node = accept(response.into_inner(), join_token, directory, name)?;
+                        return Ok((node, key));
                     }
                     Ok(Err(status)) => status,
                     Err(_) => Status::unavailable("the request timed out"),
@@ -140,15 +148,8 @@ pub(crate) async fn request_join(
     }
 }
 
-/// A nonce that makes joining idempotent. The join token and the name cannot identify a retry,
-/// because other agents know both.
-fn join_nonce(directory: &Path) -> io::Result<String> {
-    let path = directory.join(ATTEMPT_FILE);
-    if !path.exists() {
-        std::fs::create_dir_all(directory)?;
-        create_private_file(directory, &path, Uuid::new_v4().to_string().as_bytes())?;
-    }
-    std::fs::read_to_string(path)
+fn token_hash(join_token: &JoinToken) -> String {
+    crate::auth::tokens::token_hash(&join_token.secret)
 }
 
 fn accept(
@@ -157,68 +158,40 @@ fn accept(
     directory: &Path,
     name: &str,
 ) -> io::Result<LocalNode> {
-    let JoinResponse {
-        certificate,
-        key,
-        addresses,
-        server,
-        serial,
-    } = response;
-
-    crate::membership::leave::reset_after_leaving(directory)?;
-    let write =
-        |file: &str, bytes: &[u8]| create_private_file(directory, &directory.join(file), bytes);
-    match &server {
-        Some(ServerKeys {
-            ca_key,
-            secrets_key,
-            ..
-        }) => {
-            CertificateAuthority {
-                certificate: join_token.ca_certificate.clone(),
-                key: ca_key.clone(),
-            }
-            .write(directory)?;
-            write(crate::auth::vault::FILE, secrets_key)?;
-        }
-        None => {
-            runi_state::write_file(
-                &directory.join("ca.pem"),
-                join_token.ca_certificate.as_bytes(),
-            )?;
-            store_certificate(directory, &Certificate { certificate, key })?;
-        }
+    store_certificate(directory, &response.certificate.unwrap_or_default())?;
+    if let Some(server) = &response.server {
+        runi_state::write_file(&directory.join(KEYRING_FILE), &server.keyring)?;
     }
 
-    let raft_id = server.map(|server| server.id);
     let node = LocalNode {
         version: DocumentVersion,
         name: name.to_owned(),
-        serial,
-        raft_id,
-        addresses,
+        join_token: token_hash(join_token),
+        raft_id: response.server.map(|server| server.id),
+        addresses: response.addresses,
         is_bootstrap_node: false,
         has_started: false,
     };
     node.write(directory)?;
-
-    // A leftover nonce is harmless.
-    let _ = std::fs::remove_file(directory.join(ATTEMPT_FILE));
+    super::leave::clear_marker(directory)?;
     Ok(node)
 }
 
-/// Atomically replaces the certificate of an agent-only node.
+/// Stores the keyring with which the bootstrap node of a new or restored cluster starts.
+pub(crate) fn store_keyring(directory: &Path, keyring: &Keyring, key: &NodeKey) -> io::Result<()> {
+    let own = Recipients::parse([key.recipient()]).map_err(io::Error::other)?;
+    runi_state::write_file(&directory.join(KEYRING_FILE), &keyring.encrypt(&own)?)
+}
+
+/// Stores a node's certificate, and the CA that it trusts from now on.
 ///
 /// # Errors
 /// When the directory cannot be written.
 pub fn store_certificate(directory: &Path, certificate: &Certificate) -> io::Result<()> {
-    // The key and the certificate share one file, so that they are replaced together.
-    let path = directory.join(AGENT_FILE);
-    let text = format!("{}{}", certificate.certificate, certificate.key);
-    let temporary = directory.join("node.new");
-    let _ = std::fs::remove_file(&temporary);
-    create_private_file(directory, &temporary, text.as_bytes())?;
-    std::fs::rename(&temporary, &path)
+    let write =
+        |file: &str, text: &str| runi_state::write_file(&directory.join(file), text.as_bytes());
+    write(CERTIFICATE_FILE, &certificate.chain)?;
+    write(CA_FILE, &certificate.ca_certificate)
 }
 
 /// Stores the addresses of the servers for the next start of this node.
@@ -236,17 +209,18 @@ pub fn store_server_addresses(directory: &Path, addresses: &[String]) -> io::Res
     }
 }
 
-/// Loads the mTLS identity of an agent-only node.
-pub(crate) fn agent_identity(directory: &Path, node: &LocalNode) -> io::Result<NodeIdentity> {
+/// Loads the mTLS identity of a node from its stored certificate.
+pub(crate) fn stored_identity(
+    directory: &Path,
+    node: &LocalNode,
+    key: &NodeKey,
+) -> io::Result<NodeIdentity> {
     let read = |file: &str| std::fs::read_to_string(directory.join(file));
-    let own = read(AGENT_FILE)?;
-    // PEM parsers skip other sections, so the same text serves as certificate and key.
-    Ok(NodeIdentity::new(
-        &node.name,
-        &read("ca.pem")?,
-        own.clone(),
-        own,
-    ))
+    let certificate = Certificate {
+        chain: read(CERTIFICATE_FILE)?,
+        ca_certificate: read(CA_FILE)?,
+    };
+    NodeIdentity::new(&node.name, &key.tls, certificate)
 }
 
 /// Joins a cluster without starting the node, so that its first start needs no join token. A server
@@ -259,13 +233,14 @@ pub async fn join(
     name: &str,
     join_token: &JoinToken,
     as_server: bool,
+    protection: &KeyProtection,
 ) -> Result<(), NodeError> {
     if LocalNode::read(directory)?.is_some()
         || (directory.join(STORE_DIRECTORY).exists() && !is_leaving(directory))
     {
         return Err(NodeError::AlreadyJoined(directory.to_owned()));
     }
-    request_join(join_token, directory, name, as_server, None)
+    request_join(join_token, directory, name, as_server, None, protection)
         .await
         .map(drop)
 }
@@ -279,23 +254,26 @@ pub async fn join_as_agent(
     directory: &Path,
     name: &str,
     join_token: Option<&JoinToken>,
+    protection: &KeyProtection,
 ) -> Result<(NodeIdentity, Vec<String>), NodeError> {
-    let node = match (LocalNode::read(directory)?, join_token) {
-        // All servers may have new addresses.
-        (Some(node), Some(join_token)) => LocalNode {
-            addresses: join_token.addresses.clone(),
-            ..node
-        },
-        (Some(node), None) => node,
-        (None, Some(join_token)) => request_join(join_token, directory, name, false, None).await?,
-        (None, None) => {
-            return Err(NodeError::JoinTokenRequired);
+    let (mut node, key) = match (LocalNode::read(directory)?, join_token) {
+        (Some(node), _) if node.raft_id.is_some() => return Err(NodeError::NotAnAgent),
+        (Some(node), _) => (node, NodeKey::open(directory, protection).await?),
+        (None, Some(token)) => {
+            request_join(token, directory, name, false, None, protection).await?
         }
+        (None, None) => return Err(NodeError::JoinTokenRequired),
     };
-    if node.raft_id.is_some() {
-        return Err(NodeError::NotAnAgent);
+
+    // A restored cluster can have new addresses and another CA. But a service passes the same token
+    // at each start, which must not bring back a CA that was rotated since.
+    if let Some(token) = join_token.filter(|token| token_hash(token) != node.join_token) {
+        runi_state::write_file(&directory.join(CA_FILE), token.ca_certificate.as_bytes())?;
+        node.addresses.clone_from(&token.addresses);
+        node.join_token = token_hash(token);
+        node.write(directory)?;
     }
-    Ok((agent_identity(directory, &node)?, node.addresses))
+    Ok((stored_identity(directory, &node, &key)?, node.addresses))
 }
 
 /// Creates the directory of the replicated store inside a state directory.

@@ -1,17 +1,20 @@
 //! The node registry, and the server side of joining a cluster.
 //!
-//! A server's join token is single-use, because it grants the CA key and the root key. An agent's
+//! A server's join token is single-use, because it grants the keyring. An agent's
 //! join token can be reused until it expires.
 
 use crate::auth::audit::record;
-use crate::auth::vault::{Vault, random};
+use crate::auth::encryption::Recipients;
+use crate::auth::keyring::random;
+use crate::auth::vault::{KEYRING, Vault, write_keyring};
 use crate::store::table::{Key, Table, TableRow};
-use crate::store::tls::{CertificateAuthority, NodeRole, PeerIdentity};
+use crate::store::tls::{NodeProof, NodePublicKey, NodeRole, Peer};
 use crate::store::{Barn, BarnError, Transaction};
+use crate::util::invalid_argument;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use runi_api::JoinToken;
-use runi_api::v1::{Certificate, JoinRequest, JoinResponse, ServerKeys};
+use runi_api::v1::{Certificate, JoinRequest, JoinResponse, ServerAdmission, Servers};
+use runi_api::{JoinToken, leader_unavailable};
 use runi_model::name::slug;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,15 +30,18 @@ const JOIN_TOKENS: Table<str, JoinTokenRecord> = Table::new("join_tokens/");
 const JOIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// The next Raft id. Ids are never reused.
-const NEXT_RAFT_ID: Key<u64> = Key::new("next-raft-id");
+pub(crate) const NEXT_RAFT_ID: Key<u64> = Key::new("next-raft-id");
 
 /// A registered node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
     /// The Raft id. `None` for agent-only nodes.
     pub raft_id: Option<u64>,
-    pub serial: String,
-    /// The key of the node's join token, and the hash of its join nonce.
+    /// The key that identifies the node.
+    pub public_key: NodePublicKey,
+    /// The age recipient to which the keyring is encrypted. Empty for agent-only nodes.
+    pub recipient: String,
+    /// The key of the node's join token.
     pub join_token: String,
     /// The herds whose scenarios it may run. Empty means all.
     pub herds: BTreeSet<String>,
@@ -64,13 +70,12 @@ fn join_token_key(secret: &str) -> Key<JoinTokenRecord> {
 #[derive(Clone)]
 pub(crate) struct NodeRegistry {
     pub(super) barn: Barn,
-    pub(super) ca: Arc<CertificateAuthority>,
     pub(super) vault: Arc<Vault>,
 }
 
 impl NodeRegistry {
-    pub(crate) fn new(barn: Barn, ca: Arc<CertificateAuthority>, vault: Arc<Vault>) -> Self {
-        Self { barn, ca, vault }
+    pub(crate) fn new(barn: Barn, vault: Arc<Vault>) -> Self {
+        Self { barn, vault }
     }
 
     /// Creates a join token.
@@ -129,21 +134,25 @@ impl NodeRegistry {
             transaction,
             JoinToken {
                 addresses,
-                ca_certificate: self.ca.certificate.clone(),
+                ca_certificate: self.vault.keyring()?.ca.certificate.clone(),
                 secret,
             },
             key.into(),
         ))
     }
 
+    /// Adds the revocation of all join tokens to a transaction.
+    pub(super) fn without_join_tokens(
+        &self,
+        removal: Transaction,
+    ) -> Result<Transaction, BarnError> {
+        let join_tokens = JOIN_TOKENS.rows(&self.barn)?.into_iter();
+        Ok(join_tokens.fold(removal, |removal, row| removal.remove(row.key)))
+    }
+
     pub(crate) async fn revoke_join_tokens(&self, by: &str) -> Result<(), BarnError> {
         self.barn.catch_up().await?;
-        let join_tokens = JOIN_TOKENS.rows(&self.barn)?;
-        let removal = join_tokens
-            .into_iter()
-            .fold(Transaction::default(), |removal, join_token| {
-                removal.remove(join_token.key)
-            });
+        let removal = self.without_join_tokens(Transaction::default())?;
         self.barn
             .commit(record(removal, by, "revoked all join tokens")?)
             .await
@@ -153,8 +162,8 @@ impl NodeRegistry {
     /// Accepts a node with a valid join token.
     pub(crate) async fn admit(&self, request: &JoinRequest) -> Result<JoinResponse, Status> {
         self.barn.catch_up().await?;
-        let join_token_key = join_token_key(&request.secret);
-        let found = join_token_key.get_leased(&self.barn)?;
+        let token_key = join_token_key(&request.secret);
+        let found = token_key.get_leased(&self.barn)?;
         let (join_token, token_revision, _) = found.ok_or_else(|| {
             Status::permission_denied(
                 "the join token has expired, or was revoked; create a new one with `runi cluster \
@@ -163,105 +172,98 @@ impl NodeRegistry {
         })?;
         check_join_request(request, &join_token)?;
 
-        let key = NODES.key(&request.name);
-        let existing = key.get(&self.barn)?.map(|(existing, _)| existing);
-        let taken = || {
-            let message = format!(
-                "the cluster already has a node `{0}`; use `--name`, or first \
-                 `runi cluster remove {0}`",
-                request.name
-            );
-            Status::already_exists(message)
+        let name = &request.name;
+        let mut node = NodeRecord {
+            public_key: NodePublicKey::from_bytes(&request.public_key)
+                .ok_or_else(|| Status::invalid_argument("`public_key` is not a P-256 point"))?,
+            join_token: token_key.to_string(),
+            herds: join_token.herds.clone(),
+            ..NodeRecord::default()
         };
-        let is_raft_member = |existing: &NodeRecord| {
-            existing
-                .raft_id
-                .is_some_and(|id| self.barn.servers().addresses.contains_key(&id))
-        };
-
-        let attempt = format!(
-            "{join_token_key}/{}",
-            blake3::hash(request.attempt.as_bytes())
-        );
-        let node = match existing {
-            // This is a retry after a lost response.
-            Some(existing)
-                if existing.join_token == attempt
-                    && !request.attempt.is_empty()
-                    && !is_raft_member(&existing) =>
+        match NODES.key(name).value(&self.barn)? {
+            // This is a retry after a lost response, which is useless without the private key.
+            Some(known)
+                if (&known.public_key, &known.join_token)
+                    == (&node.public_key, &node.join_token) =>
             {
-                existing
+                return self.join_response(name, &known);
             }
-            Some(_) => return Err(taken()),
-            None => {
-                if let Some(other) = &join_token.used_by {
-                    let message = format!(
-                        "this token was already used by `{other}`; create one for each server \
-                         with `runi cluster join-token`"
-                    );
-                    return Err(Status::permission_denied(message));
-                }
-                let raft_id = if join_token.only_agent {
-                    None
-                } else {
-                    Some(self.next_raft_id().await?)
-                };
-                let serial = Uuid::new_v4().to_string();
-                let node = NodeRecord {
-                    raft_id,
-                    serial,
-                    join_token: attempt,
-                    herds: join_token.herds.clone(),
-                    is_drained: false,
-                };
-                let mut transaction = Transaction::default()
-                    .require(&key, 0)
-                    .try_put(&key, &node)?;
-                if join_token.only_for.is_some() {
-                    // The autoscaler may revoke the token concurrently.
-                    transaction = transaction.require(&join_token_key, token_revision);
-                }
-                if raft_id.is_some() {
-                    let used = JoinTokenRecord {
-                        used_by: Some(request.name.clone()),
-                        ..join_token
-                    };
-                    transaction = transaction
-                        .require(&join_token_key, token_revision)
-                        .try_put(&join_token_key, &used)?;
-                }
-
-                let transaction = record(transaction, &request.name, "joined the cluster")?;
-                if !self.barn.commit(transaction).await?.committed {
-                    return Err(taken());
-                }
-                node
+            Some(_) => {
+                return Err(Status::already_exists(format!(
+                    "the cluster already has a node `{name}`; use `--name`, or first `runi cluster \
+                     remove {name}`"
+                )));
             }
-        };
+            None => {}
+        }
+        if let Some(other) = &join_token.used_by {
+            return Err(Status::permission_denied(format!(
+                "this token was already used by `{other}`; create one for each server with `runi \
+                 cluster join-token`"
+            )));
+        }
 
-        self.join_response(&request.name, node)
+        let mut transaction = Transaction::default()
+            .require(NODES.key(name), 0)
+            .require(&token_key, token_revision);
+        if request.server {
+            node.raft_id = Some(self.next_raft_id().await?);
+            node.recipient.clone_from(&request.recipient);
+            let used = JoinTokenRecord {
+                used_by: Some(name.clone()),
+                ..join_token
+            };
+
+            let (keyring, revision) = self.vault.keyring_with_revision()?;
+            let mut servers = self.server_records()?;
+            servers.insert(name.clone(), node.clone());
+            transaction = write_keyring(transaction, &keyring, revision, &recipients(&servers)?)?
+                .try_put(&token_key, &used)?;
+        }
+
+        let transaction = transaction.try_put(&NODES.key(name), &node)?;
+        let transaction = record(transaction, name, "joined the cluster")?;
+        if !self.barn.commit(transaction).await?.committed {
+            return Err(leader_unavailable("the cluster has changed; try again"));
+        }
+        self.join_response(name, &node)
     }
 
-    /// Issues the credentials of an admitted node.
-    fn join_response(&self, name: &str, node: NodeRecord) -> Result<JoinResponse, Status> {
-        let NodeRecord {
-            raft_id, serial, ..
-        } = node;
-        let role = match raft_id {
-            Some(_) => NodeRole::Server,
-            None => NodeRole::Agent,
-        };
-        let certificate = self.ca.issue(name, &serial, role, &[])?.to_certificate();
+    fn join_response(&self, name: &str, node: &NodeRecord) -> Result<JoinResponse, Status> {
+        let keyring = KEYRING.row(&self.barn)?.map(|row| row.bytes);
         Ok(JoinResponse {
-            serial,
-            certificate: certificate.certificate,
-            key: certificate.key,
+            certificate: Some(self.certify(name, node)?),
             addresses: self.barn.servers().addresses.into_values().collect(),
-            server: raft_id.map(|id| ServerKeys {
+            server: node.raft_id.map(|id| ServerAdmission {
                 id,
-                ca_key: self.ca.key.clone(),
-                secrets_key: self.vault.root_key().to_vec().into(),
+                keyring: keyring.unwrap_or_default().into(),
             }),
+        })
+    }
+
+    /// Servers issue their own certificates, so this one only has to identify a node as a client.
+    fn certify(&self, name: &str, node: &NodeRecord) -> Result<Certificate, BarnError> {
+        let ca = &self.vault.keyring()?.ca;
+        Ok(ca.issue(name, &node.public_key, NodeRole::Agent)?)
+    }
+
+    /// The registered servers, by name.
+    pub(crate) fn server_records(&self) -> Result<BTreeMap<String, NodeRecord>, BarnError> {
+        let mut servers = BTreeMap::new();
+        for row in NODES.rows(&self.barn)? {
+            let node = row.decode()?;
+            if node.raft_id.is_some() {
+                servers.insert(row.id().to_owned(), node);
+            }
+        }
+        Ok(servers)
+    }
+
+    /// What agents need to reach the servers.
+    pub(crate) fn servers(&self) -> Result<Servers, BarnError> {
+        Ok(Servers {
+            addresses: self.barn.servers().addresses.into_values().collect(),
+            ca_certificate: self.vault.keyring()?.ca.certificate.clone(),
         })
     }
 
@@ -326,14 +328,31 @@ impl NodeRegistry {
         }
     }
 
-    /// Whether a certificate belongs to a registered node.
-    pub(crate) fn is_known(&self, owner: &PeerIdentity) -> bool {
-        let Some(name) = &owner.node else {
-            return false;
-        };
-        NODES.get(&self.barn, name).is_ok_and(|existing| {
-            existing.is_some_and(|(existing, _)| existing.serial == owner.serial)
-        })
+    /// The registered node that has the name and the key of a peer.
+    pub(crate) fn authenticate(&self, peer: &Peer) -> Result<Option<NodeRecord>, BarnError> {
+        let node = NODES.key(&peer.name).value(&self.barn)?;
+        Ok(node.filter(|node| node.public_key == peer.key))
+    }
+
+    pub(crate) fn is_registered_server(&self, peer: &Peer) -> Result<bool, BarnError> {
+        let node = self.authenticate(peer)?;
+        Ok(node.is_some_and(|node| node.raft_id.is_some()))
+    }
+
+    /// Whether a peer may take part in Raft.
+    ///
+    /// A lagging replica does not know the servers that have joined since, so a certificate from its
+    /// current CA suffices. The transaction that removes a server also rotates the CA, so no replica
+    /// that knows of a removal accepts that server's certificates.
+    pub(crate) fn is_raft_peer(&self, peer: &Peer) -> Result<bool, BarnError> {
+        Ok(self.is_registered_server(peer)?
+            || peer.is_server_under(&self.vault.keyring()?.ca.certificate))
+    }
+
+    /// Whether a registered node has signed a proof.
+    pub(crate) fn verifies(&self, proof: &NodeProof<'_>) -> Result<bool, BarnError> {
+        let node = NODES.key(proof.name).value(&self.barn)?;
+        Ok(node.is_some_and(|node| proof.is_signed_by(&node.public_key)))
     }
 
     /// The herds that an agent offers, restricted to those that its join token allowed.
@@ -363,20 +382,15 @@ impl NodeRegistry {
         let existing = NODES.get(&self.barn, agent)?;
         let (existing, _) =
             existing.ok_or_else(|| Status::permission_denied("the node was removed"))?;
-        Ok(self
-            .ca
-            .issue(agent, &existing.serial, NodeRole::Agent, &[])?
-            .to_certificate())
+        Ok(self.certify(agent, &existing)?)
     }
 
     /// The names of the servers by id.
     pub(crate) fn server_names(&self) -> Result<BTreeMap<u64, String>, BarnError> {
-        let nodes = NODES.rows(&self.barn)?;
-        let named = nodes.iter().filter_map(|entry| {
-            let id = entry.decode().ok()?.raft_id?;
-            Some((id, entry.id().to_owned()))
-        });
-        Ok(named.collect())
+        let servers = self.server_records()?.into_iter();
+        Ok(servers
+            .filter_map(|(name, node)| Some((node.raft_id?, name)))
+            .collect())
     }
 
     pub(crate) async fn next_raft_id(&self) -> Result<u64, BarnError> {
@@ -391,6 +405,11 @@ impl NodeRegistry {
             }
         }
     }
+}
+
+/// The recipients of a keyring for these servers.
+pub(crate) fn recipients(servers: &BTreeMap<String, NodeRecord>) -> Result<Recipients, Status> {
+    Recipients::parse(servers.values().map(|node| &node.recipient)).map_err(invalid_argument)
 }
 
 /// Checks the role and the name of a joining node against its token.
@@ -411,7 +430,7 @@ fn check_join_request(request: &JoinRequest, join_token: &JoinTokenRecord) -> Re
         )));
     }
 
-    if slug(&request.name) != request.name || request.name.is_empty() {
+    if slug(&request.name) != request.name || request.name.is_empty() || !request.name.is_ascii() {
         return Err(Status::invalid_argument(
             "a node name must consist of lowercase letters, digits and `-`",
         ));

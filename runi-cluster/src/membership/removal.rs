@@ -2,6 +2,7 @@
 
 use super::registry::{NODES, NodeRecord, NodeRegistry};
 use crate::auth::audit::record;
+use crate::auth::keyring::TOKEN_KEY_GRACE;
 use crate::store::Transaction;
 use crate::store::runs::{active_runs, reserved};
 use runi_api::leader_unavailable;
@@ -49,13 +50,12 @@ impl NodeRegistry {
         Ok(Some(id))
     }
 
-    /// Removes a node from the registry and the Raft group. The caller disconnects its agent.
+    /// Removes a node from the registry and the Raft group. A server knows the cluster's keys, so they
+    /// rotate in the same transaction. The caller disconnects its agent.
     pub(crate) async fn remove_node(&self, name: &str, by: &str) -> Result<(), Status> {
         self.barn.catch_up().await?;
-        if let Some(id) = self
-            .removable_server(name, &self.registered_node(name)?.0)
-            .await?
-        {
+        let (node, _) = self.registered_node(name)?;
+        if let Some(id) = self.removable_server(name, &node).await? {
             // A leader that removed itself could not update the registry afterwards.
             if id == self.barn.servers().own {
                 self.barn.transfer_leadership().await;
@@ -65,12 +65,17 @@ impl NodeRegistry {
             }
             self.barn.remove(id).await?;
         }
-        let removal = Transaction::default().remove(NODES.key(name));
-        self.barn
-            .commit(record(removal, by, format!("removed the node `{name}`"))?)
-            .await?;
 
-        Ok(())
+        loop {
+            let removal = Transaction::default().remove(NODES.key(name));
+            let mut removal = record(removal, by, format!("removed the node `{name}`"))?;
+            if node.raft_id.is_some() {
+                (removal, _) = self.with_rotation(removal, TOKEN_KEY_GRACE, Some(name), by)?;
+            }
+            if self.barn.commit(removal).await?.committed {
+                return Ok(());
+            }
+        }
     }
 
     /// Drains a node, and removes it if it is idle. Returns the number of active runs.

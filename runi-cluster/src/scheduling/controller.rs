@@ -47,7 +47,7 @@ pub(crate) struct Controller {
 /// Runs the control loop while this server is the leader. Never returns.
 pub(crate) async fn run(controller: Controller) {
     let mut revisions = controller.barn.revisions();
-    let mut known = controller.barn.servers().addresses;
+    let mut known = Servers::default();
     let (mut seen, mut is_due, mut last_gc) = (0, true, Instant::now());
     let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
 
@@ -69,12 +69,11 @@ pub(crate) async fn run(controller: Controller) {
                 Instant::now()
             });
 
-            let servers = controller.barn.servers().addresses;
-            if servers != known {
-                known = servers;
-                let order = order::Order::Servers(Servers {
-                    addresses: known.values().cloned().collect(),
-                });
+            if let Ok(servers) = controller.membership.servers()
+                && servers != known
+            {
+                known = servers.clone();
+                let order = order::Order::Servers(servers);
                 controller.agents.send_to_all(&Order { order: Some(order) });
             }
 

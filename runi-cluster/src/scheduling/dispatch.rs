@@ -73,6 +73,7 @@ pub(crate) async fn dispatch(
 
     let reason = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
     change(&mut run, State::Running, reason);
+    run.key_generation = controller.vault.keyring()?.current.number;
     decided_in(&mut run, &round);
     let mut transaction = put_run(transaction.require(RUNS.key(&run.id), revision), &run);
 
@@ -137,10 +138,11 @@ pub(super) fn start_order(
         NetworkPolicy::Everything => (true, Vec::new()),
     };
     let issuer = controller.auth.issuer()?;
+    let keyring = controller.vault.keyring()?;
     let executor_token = if run.executors.is_empty() {
         String::new()
     } else {
-        controller.vault.executor_token(&run.id, run.attempt)
+        keyring.executor_token(run)
     };
 
     Ok(api::Start {
@@ -148,7 +150,7 @@ pub(super) fn start_order(
         network,
         hosts,
         outputs,
-        key: controller.vault.file_key(&run.herd).to_vec().into(),
+        key: keyring.file_key(&HerdId::of(run)).to_vec().into(),
         token: controller.auth.signer.token(run, &issuer)?,
         executor_token,
         ..api::Start::default()

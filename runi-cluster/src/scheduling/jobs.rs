@@ -5,7 +5,7 @@
 
 use super::run_manager::RunManager;
 use crate::auth::audit::{only, record_as};
-use crate::auth::vault::SecretLabel;
+use crate::auth::keyring::SecretLabel;
 use crate::catalog::metadata;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::store::keys::HerdId;
@@ -115,7 +115,7 @@ impl RunManager {
     ) -> Result<Transaction, BarnError> {
         let key = job_request_key(run);
         let [verb, _] = verbs(run.job());
-        let sealed = self.vault.seal(
+        let sealed = self.vault.keyring()?.seal(
             label(&HerdId::of(run), &key.to_string()),
             &Zeroizing::new(request.encode_to_vec()),
         )?;
@@ -198,6 +198,7 @@ impl RunManager {
     ) -> Result<T, BarnError> {
         Ok(T::decode(
             self.vault
+                .keyring()?
                 .open_sealed(label(&HerdId::of(run), key), sealed)?
                 .as_slice(),
         )
@@ -213,7 +214,7 @@ impl RunManager {
     ) -> Result<Transaction, BarnError> {
         if let Some(output) = output {
             let key = output_key(run);
-            let sealed = self.vault.seal(
+            let sealed = self.vault.keyring()?.seal(
                 label(&HerdId::of(run), &key.to_string()),
                 &output.encode_to_vec(),
             )?;

@@ -1,17 +1,14 @@
 //! Administrator credentials for the operator of the bootstrap node. That node holds all keys
 //! anyway, so this is also the recovery path after a lockout.
 
-use super::access::FORWARDED;
-use super::{ClusterServer, STARTUP_TIMEOUT, transport};
-use crate::auth::accounts::AccountRecord;
-use crate::auth::caller::Caller;
+use super::{ClusterServer, STARTUP_TIMEOUT};
 use crate::membership::error::NodeError;
-use runi_api::v1::cluster_client::ClusterClient;
-use runi_api::v1::{CreateAccountRequest, GetStatusRequest};
-use runi_api::{Credentials, connect};
+use runi_api::v1::{CreateAccountRequest, RefreshRequest};
+use runi_api::{Credentials, LoginsClient, secure_channel};
 use runi_http::RetryPolicy;
+use std::io;
 use std::time::{Duration, Instant};
-use tonic::{Code, Request, Status};
+use tonic::Code;
 
 /// The lifetime of bootstrap credentials.
 const DAYS: u32 = 3650;
@@ -19,7 +16,7 @@ const DAYS: u32 = 3650;
 const TOKEN_CHECK_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 
 impl ClusterServer {
-    /// Issues administrator credentials. `signing_key` is a Base64 ECDSA P-256 public key that the
+    /// Issues administrator credentials and their refresh token. `signing_key` is a Base64 ECDSA P-256 public key that the
     /// cluster will trust for artifacts.
     ///
     /// # Errors
@@ -28,42 +25,47 @@ impl ClusterServer {
         &self,
         name: &str,
         signing_key: String,
-    ) -> Result<Credentials, NodeError> {
+    ) -> Result<(Credentials, String), NodeError> {
         self.cluster.barn.wait_for_leader(STARTUP_TIMEOUT).await?;
+        let identity = &self.cluster.identity;
+        let address = self.local_address();
+        let mut client = identity.agent_client(&address).map_err(io::Error::other)?;
 
-        let token = match transport::leader(&self.cluster, false).await? {
-            Some(leader) => self.request_token(&leader, name, signing_key).await?,
-            None => {
-                let account = AccountRecord {
-                    groups: Vec::new(),
-                    is_admin: true,
-                    provider: String::new(),
-                    is_blocked: false,
-                };
-                self.cluster
-                    .auth
-                    .create_account(name, account, DAYS, signing_key, self.name())
-                    .await?
-                    .1
-            }
+        let request = CreateAccountRequest {
+            name: name.to_owned(),
+            groups: Vec::new(),
+            admin: true,
+            days: DAYS,
+            signing_key,
         };
-        Ok(self.credentials(token))
+        let account = client.create_administrator(request).await?.into_inner();
+        let credentials = Credentials {
+            address,
+            ca_certificate: identity.ca_certificate(),
+            token: account.token,
+        };
+        Ok((credentials, account.refresh_token))
     }
 
-    /// Whether the cluster rejects a token as invalid. Returns `false` if it does not respond
+    /// Whether the cluster rejects a refresh token as invalid. Returns `false` if it does not respond
     /// within a minute.
-    pub async fn rejects_token(&self, token: &str) -> bool {
-        let Ok(mut client) = connect(&self.credentials(token.to_owned())) else {
+    pub async fn rejects_refresh_token(&self, token: &str) -> bool {
+        let ca_certificate = self.cluster.identity.ca_certificate();
+        let Ok(channel) = secure_channel(&self.local_address(), &ca_certificate) else {
             return false;
+        };
+        let mut client = LoginsClient::new(channel);
+        let request = RefreshRequest {
+            refresh_token: token.to_owned(),
         };
 
         let start = Instant::now();
         let mut backoff = TOKEN_CHECK_RETRY.backoff();
         while start.elapsed() < STARTUP_TIMEOUT {
             match client
-                .get_status(GetStatusRequest {})
+                .refresh(request.clone())
                 .await
-                .map_err(|status| status.code())
+                .map_err(|it| it.code())
             {
                 Err(Code::Unavailable | Code::Unknown) => {
                     tokio::time::sleep(backoff.next_delay()).await
@@ -72,52 +74,5 @@ impl ClusterServer {
             }
         }
         false
-    }
-
-    fn credentials(&self, token: String) -> Credentials {
-        Credentials {
-            address: self.local_address(),
-            ca_certificate: self.cluster.identity.ca_certificate().to_owned(),
-            token,
-        }
-    }
-
-    async fn request_token(
-        &self,
-        leader: &str,
-        name: &str,
-        signing_key: String,
-    ) -> Result<String, Status> {
-        let caller = Caller {
-            name: self.name().to_owned(),
-            is_admin: true,
-            ..Caller::default()
-        };
-        let account = CreateAccountRequest {
-            name: name.to_owned(),
-            groups: Vec::new(),
-            admin: true,
-            days: DAYS,
-            signing_key,
-        };
-
-        let headers = caller
-            .to_header()
-            .map(|header| (http::HeaderName::from_static(FORWARDED), header))
-            .into_iter()
-            .collect();
-        let request = Request::from_parts(
-            tonic::metadata::MetadataMap::from_headers(headers),
-            tonic::Extensions::new(),
-            account,
-        );
-
-        Ok(
-            ClusterClient::new(self.cluster.leader_channel(leader, &caller)?)
-                .create_account(request)
-                .await?
-                .into_inner()
-                .token,
-        )
     }
 }

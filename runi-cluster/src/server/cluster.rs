@@ -16,11 +16,10 @@ use crate::scheduling::controller::{self, Controller, RoundMetrics};
 use crate::scheduling::run_manager::RunManager;
 use crate::scheduling::schedules;
 use crate::store::Barn;
-use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use crate::store::tls::NodeIdentity;
 use runi_telemetry::Telemetry;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 use tonic::Status;
@@ -44,6 +43,8 @@ pub(crate) struct Cluster {
     pub telemetry: Arc<Telemetry>,
     /// The lowercase host names that the dashboard accepts.
     pub hosts: Arc<[String]>,
+    /// See [`ServerOptions::public_url`]. May be empty.
+    pub public_url: Arc<str>,
     leader: Arc<Mutex<LeaderChannels>>,
 }
 
@@ -65,21 +66,15 @@ impl Cluster {
     pub(crate) fn new(
         barn: Barn,
         identity: Arc<NodeIdentity>,
-        ca: Arc<CertificateAuthority>,
         vault: Vault,
         address: &str,
         options: &ServerOptions,
-    ) -> io::Result<Self> {
+    ) -> Self {
         let vault = Arc::new(vault);
-        let signer = TokenSigner::new(&vault, options.issuer.clone())?;
-        let auth = Auth::new(
-            barn.clone(),
-            Arc::clone(&identity),
-            signer,
-            without_proposals,
-        );
+        let signer = TokenSigner::new(Arc::clone(&vault), options.issuer.clone());
+        let auth = Auth::new(barn.clone(), Arc::clone(&vault), signer, without_proposals);
         let secrets = SecretStore::new(barn.clone(), Arc::clone(&vault));
-        let membership = NodeRegistry::new(barn.clone(), ca, Arc::clone(&vault));
+        let membership = NodeRegistry::new(barn.clone(), Arc::clone(&vault));
 
         let artifacts = ArtifactStore::new(
             barn.clone(),
@@ -99,7 +94,11 @@ impl Cluster {
             telemetry: Arc::clone(&options.telemetry),
         };
 
-        Ok(Self {
+        let public = options.public_url.as_deref().map(url::Url::parse);
+        let public_host = public.and_then(|url| Some(url.ok()?.host_str()?.to_owned()));
+        let other_hosts = [options.dashboard_hosts.clone(), Vec::from_iter(public_host)].concat();
+
+        Self {
             barn,
             identity,
             vault,
@@ -113,9 +112,10 @@ impl Cluster {
             runs,
             rounds: Arc::default(),
             telemetry: Arc::clone(&options.telemetry),
-            hosts: dashboard::hosts(address, &options.dashboard_hosts),
+            hosts: dashboard::hosts(address, &other_hosts),
+            public_url: options.public_url.as_deref().unwrap_or_default().into(),
             leader: Arc::default(),
-        })
+        }
     }
 
     /// Starts the background loops. Each one writes only while this server is the leader.

@@ -5,7 +5,6 @@
 
 use super::transport::{self, GrpcServices, HANDSHAKE_TIMEOUT};
 use crate::auth::tokens::TokenScope;
-use crate::store::tls::PeerIdentity;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{AUTHORIZATION, COOKIE, LOCATION, SET_COOKIE};
@@ -182,7 +181,7 @@ async fn page(
         .metadata_mut()
         .insert(AUTHORIZATION.as_str(), bearer);
     let service = tower::service_fn(move |request| {
-        transport::handle(services.clone(), PeerIdentity::default(), address, request)
+        transport::handle(services.clone(), None, address, request)
     });
     Ok(ClusterClient::new(service)
         .max_decoding_message_size(MAX_MESSAGE)

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod bootstrap;
+mod certificates;
 mod cluster;
 mod dashboard;
 mod evidence;
@@ -12,19 +13,27 @@ mod metrics;
 mod rest;
 mod transport;
 
+pub use certificates::CertificateFiles;
+
 use crate::auth::audit;
+use crate::auth::encryption::Recipients;
+use crate::auth::keyring::Keyring;
 use crate::auth::run_tokens::ISSUER;
-use crate::auth::vault::{self, Vault};
+use crate::auth::vault::{Vault, write_keyring};
 use crate::deploy::sandbox::SliceLauncher;
+use crate::membership::backup::BackupSchedule;
 use crate::membership::error::NodeError;
 use crate::membership::leave::is_leaving;
-use crate::membership::local_node::{LocalNode, STORE_DIRECTORY, request_join, store_directory};
-use crate::membership::registry::{NODES, NodeRecord};
+use crate::membership::local_node::{
+    KEYRING_FILE, LocalNode, STORE_DIRECTORY, request_join, store_directory, store_keyring,
+};
+use crate::membership::node_key::{KeyProtection, NodeKey};
+use crate::membership::registry::{NEXT_RAFT_ID, NODES, NodeRecord};
 use crate::scheduling::autoscaler::AutoscalerConfig;
 use crate::scheduling::schedules;
-use crate::store::table::{Key, Plain};
-use crate::store::tls::{CertificateAuthority, NodeIdentity, NodeRole};
+use crate::store::tls::NodeIdentity;
 use crate::store::{Barn, BarnError, Transaction};
+use certificates::{CertificateSubject, ServerCertificates};
 use cluster::Cluster;
 use limits::RequestLimits;
 use runi_api::JoinToken;
@@ -42,9 +51,6 @@ use tokio::sync::watch;
 /// How long a server waits for a leader when it starts.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Detects a corrupt root key or CA key on the disk of a server.
-const KEY_FINGERPRINT: Key<String, Plain> = Key::new("keys");
-
 #[derive(Debug, Clone)]
 pub struct ServerOptions {
     /// The directory for the cluster's state. Only its owner may read it.
@@ -56,6 +62,12 @@ pub struct ServerOptions {
     pub address: Option<String>,
     /// The join token for the first start. Without one, the node bootstraps a new cluster.
     pub join: Option<JoinToken>,
+    pub key_protection: KeyProtection,
+    /// A certificate for clients other than Runi's own. Without one, they get the server's.
+    pub certificate: Option<CertificateFiles>,
+    /// The `https://` URL of a proxy or load balancer, for the credentials of users.
+    pub public_url: Option<String>,
+    pub backups: Option<BackupSchedule>,
     /// The OIDC issuer URL for workload identity tokens. Defaults to the address of the bootstrap
     /// node.
     pub issuer: Option<String>,
@@ -115,12 +127,22 @@ impl ClusterServer {
         let bound = listener.local_addr()?;
         let address = options.address(bound);
 
-        let (mut node, raft_id) = load_or_join(options, &address).await?;
+        let backups = options.backups.clone().map(|schedule| {
+            Recipients::parse(&schedule.recipients).map(|recipients| (schedule, recipients))
+        });
+        let backups = backups.transpose()?;
+
+        let (mut node, key) = load_or_join(options, &address).await?;
+        let raft_id = node.raft_id.ok_or(NodeError::NotAServer)?;
         let bootstraps = node.is_bootstrap_node && !node.has_started;
-        let ca = Arc::new(CertificateAuthority::open(directory, bootstraps)?);
-        let vault = Vault::open(directory, bootstraps)?;
-        let certify = certificate_source(Arc::clone(&ca), &node, &address);
-        let identity = Arc::new(certify()?);
+        let keyring = std::fs::read(directory.join(KEYRING_FILE))
+            .and_then(|encrypted| Keyring::decrypt(&encrypted, &key.identity))
+            .map_err(|_| corrupt_state(directory, &format!("`{KEYRING_FILE}` is damaged")))?;
+
+        let addresses = [&address].into_iter().chain(&options.public_url);
+        let subject = CertificateSubject::new(&node.name, &key.public, addresses);
+        let certificate = subject.certify(&keyring.ca)?;
+        let identity = Arc::new(NodeIdentity::new(&node.name, &key.tls, certificate)?);
 
         let barn = Barn::open(
             &store_directory(directory)?,
@@ -136,14 +158,6 @@ impl ClusterServer {
             }
             error => error.into(),
         })?;
-        let fingerprint = vault.fingerprint(&ca.key);
-        if KEY_FINGERPRINT
-            .value(&barn)?
-            .is_some_and(|known| known != fingerprint)
-        {
-            let reason = format!("`{}` or `ca.key` is damaged", vault::FILE);
-            return Err(corrupt_state(directory, &reason));
-        }
 
         // Only a cluster that is restored from a backup starts with an issuer.
         let is_new = bootstraps && ISSUER.row(&barn)?.is_none();
@@ -151,14 +165,26 @@ impl ClusterServer {
             barn.compact().await?;
         }
 
-        let cluster = Cluster::new(barn.clone(), identity, ca, vault, &address, options)?;
+        let vault = Vault::new(barn.clone(), key.identity.clone(), keyring);
+        let cluster = Cluster::new(barn.clone(), identity, vault, &address, options);
+        let files = options.certificate.clone();
+        let certificates =
+            ServerCertificates::new(cluster.clone(), directory.to_owned(), subject, files)?;
+        let certificates = Arc::new(certificates);
         let limits = RequestLimits::new(options.max_calls);
-        tokio::spawn(transport::serve(listener, cluster.clone(), limits, certify));
+
+        tokio::spawn(Arc::clone(&certificates).keep_current());
+        tokio::spawn(transport::serve(
+            listener,
+            cluster.clone(),
+            limits,
+            certificates,
+        ));
         tokio::spawn(barn.clone().monitor_disks());
         tokio::spawn(barn.clone().expire_leases());
 
         if bootstraps {
-            write_initial_state(&barn, &node, &address, fingerprint, is_new).await?;
+            write_initial_state(&cluster, &node, &key, &address, is_new).await?;
         }
         barn.announce(&cluster.identity, &address, &node.addresses)
             .await?;
@@ -170,6 +196,10 @@ impl ClusterServer {
         }
 
         cluster.spawn_control_loops(options.autoscaler.clone());
+        if let Some((schedule, recipients)) = backups {
+            let registry = cluster.membership.clone();
+            tokio::spawn(registry.back_up_regularly(node.name.clone(), schedule, recipients));
+        }
         Ok(Self {
             cluster,
             node,
@@ -231,6 +261,14 @@ impl ClusterServer {
         Arc::clone(&self.cluster.identity)
     }
 
+    /// Whether a CA certificate (PEM) is this cluster's, now or before a rotation.
+    #[must_use]
+    pub fn has_had_ca(&self, ca_certificate: &str) -> bool {
+        let audience = runi_api::audience(ca_certificate);
+        let keyring = self.cluster.vault.keyring();
+        keyring.is_ok_and(|keyring| keyring.audiences().contains(&audience.as_str()))
+    }
+
     /// Whether this is the bootstrap node of a new or restored cluster.
     #[must_use]
     pub fn is_bootstrap_node(&self) -> bool {
@@ -282,81 +320,78 @@ fn corrupt_state(directory: &Path, reason: &str) -> NodeError {
     }
 }
 
-/// Reads the local node and its Raft id. On the first start, joins or bootstraps a cluster.
+/// Reads the local node and its keys. On the first start, joins or bootstraps a cluster.
 async fn load_or_join(
     options: &ServerOptions,
     address: &str,
-) -> Result<(LocalNode, u64), NodeError> {
-    let directory = options.directory.as_path();
-    let node = match (LocalNode::read(directory)?, &options.join) {
-        (Some(node), _) => node,
-        (None, Some(join_token)) => {
-            check_reachable(address, &join_token.addresses)?;
-            request_join(join_token, directory, &options.name, true, Some(address)).await?
+) -> Result<(LocalNode, NodeKey), NodeError> {
+    let (directory, protection) = (options.directory.as_path(), &options.key_protection);
+
+    match (LocalNode::read(directory)?, &options.join) {
+        (Some(node), _) if node.raft_id.is_none() => Err(NodeError::NotAServer),
+        (Some(node), _) => {
+            if !node.has_started && !node.is_bootstrap_node {
+                check_reachable(address, &node.addresses)?;
+            }
+            Ok((node, NodeKey::open(directory, protection).await?))
         }
-        (None, None) if is_leaving(directory) => {
-            return Err(NodeError::HasLeft(directory.to_owned()));
+        (None, Some(token)) => {
+            check_reachable(address, &token.addresses)?;
+            request_join(
+                token,
+                directory,
+                &options.name,
+                true,
+                Some(address),
+                protection,
+            )
+            .await
         }
+        (None, None) if is_leaving(directory) => Err(NodeError::HasLeft(directory.to_owned())),
         (None, None) if directory.join(STORE_DIRECTORY).exists() => {
-            return Err(corrupt_state(directory, "`node.json` is missing"));
+            Err(corrupt_state(directory, "`node.json` is missing"))
         }
-        (None, None) => LocalNode::bootstrap(&options.name, 1),
-    };
-
-    // Later starts must not write, so that they work on a full disk.
-    if !node.has_started {
-        node.write(directory)?;
+        (None, None) => {
+            let key = NodeKey::open_or_create(directory, protection).await?;
+            store_keyring(directory, &Keyring::generate()?, &key)?;
+            let node = LocalNode::bootstrap(&options.name, 1);
+            node.write(directory)?;
+            Ok((node, key))
+        }
     }
-
-    let raft_id = node.raft_id.ok_or(NodeError::NotAServer)?;
-    if !node.has_started && !node.is_bootstrap_node {
-        check_reachable(address, &node.addresses)?;
-    }
-    Ok((node, raft_id))
 }
 
-/// Returns a function that issues a fresh certificate for this server.
-fn certificate_source(
-    ca: Arc<CertificateAuthority>,
-    node: &LocalNode,
-    address: &str,
-) -> impl Fn() -> io::Result<NodeIdentity> + use<> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let hosts = [
-        host.trim_matches(['[', ']']),
-        "localhost",
-        "127.0.0.1",
-        "::1",
-    ]
-    .map(str::to_owned);
-    let (name, serial) = (node.name.clone(), node.serial.clone());
-
-    move || ca.issue(&name, &serial, NodeRole::Server, &hosts)
-}
-
-/// Registers the bootstrap node of a new or restored cluster.
+/// Registers the bootstrap node of a new or restored cluster, and stores its keyring.
 async fn write_initial_state(
-    barn: &Barn,
+    cluster: &Cluster,
     node: &LocalNode,
+    key: &NodeKey,
     address: &str,
-    fingerprint: String,
     is_new: bool,
-) -> Result<(), BarnError> {
+) -> Result<(), NodeError> {
+    let barn = &cluster.barn;
     barn.wait_for_leader(STARTUP_TIMEOUT).await?;
+    // An interrupted first start may have written these already.
+    barn.catch_up().await?;
     if !is_new {
         schedules::resume_after_restore(barn).await?;
     }
 
     let record = NodeRecord {
         raft_id: node.raft_id,
-        serial: node.serial.clone(),
+        public_key: key.public.clone(),
+        recipient: key.recipient(),
         ..NodeRecord::default()
     };
     let transaction = Transaction::default()
         .try_put(&NODES.key(&node.name), &record)?
-        .put(&KEY_FINGERPRINT, &fingerprint)
+        .try_put(&NEXT_RAFT_ID, &(barn.servers().own + 1))?
         .put(&ISSUER, &format!("https://{address}"));
 
+    let (keyring, revision) = cluster.vault.keyring_with_revision()?;
+    let own = Recipients::parse([key.recipient()])?;
+    let transaction = write_keyring(transaction, &keyring, revision, &own)?;
     let transaction = audit::record(transaction, &node.name, "bootstrapped the cluster")?;
-    barn.commit(transaction).await.map(drop)
+    barn.commit(transaction).await?;
+    Ok(())
 }

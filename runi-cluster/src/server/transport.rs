@@ -2,11 +2,12 @@
 
 use super::access::{self, FORWARDED, UPLOAD};
 use super::api::{AgentsService, ClusterService, LoginsService, NodesService};
+use super::certificates::ServerCertificates;
 use super::cluster::Cluster;
 use super::limits::{ConnectionPermit, RequestLimits};
 use super::{dashboard, rest};
 use crate::auth::caller::Caller;
-use crate::store::tls::{NodeIdentity, PeerIdentity};
+use crate::store::tls::Peer;
 use crate::store::{BarnError, RAFT_PATH_PREFIX};
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, Version};
@@ -26,9 +27,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tonic::Status;
 use tonic::body::Body;
+use tonic_health::ServingStatus;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
 use tower::ServiceExt;
 
 /// The HTTP/2 keep-alive interval and timeout for nodes.
@@ -47,8 +51,12 @@ pub(crate) struct GrpcServices {
     agents: AgentsServer<AgentsService>,
     logins: LoginsServer<LoginsService>,
     nodes: NodesServer<NodesService>,
+    health: HealthServer<HealthService>,
     limits: Arc<RequestLimits>,
 }
+
+/// How often the health status and the access of connected servers are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout until a response begins.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -58,10 +66,10 @@ pub(crate) async fn serve(
     listener: TcpListener,
     cluster: Cluster,
     limits: Arc<RequestLimits>,
-    certify: impl Fn() -> io::Result<NodeIdentity>,
-) -> io::Result<()> {
-    let identity = Arc::clone(&cluster.identity);
-    let mut acceptor = TlsAcceptor::from(Arc::new(cluster.identity.server_config()?));
+    certificates: Arc<ServerCertificates>,
+) {
+    let reporter = HealthReporter::new();
+    tokio::spawn(report_health(cluster.clone(), reporter.clone()));
     let services = GrpcServices {
         public_api: ClusterServer::new(ClusterService(cluster.clone()))
             .max_decoding_message_size(MAX_MESSAGE)
@@ -71,6 +79,7 @@ pub(crate) async fn serve(
             .max_encoding_message_size(MAX_MESSAGE),
         logins: LoginsServer::new(LoginsService(cluster.clone())),
         nodes: NodesServer::new(NodesService(cluster.clone())),
+        health: HealthServer::new(HealthService::from_health_reporter(reporter)),
         limits: Arc::clone(&limits),
         cluster,
     };
@@ -83,23 +92,10 @@ pub(crate) async fn serve(
                     continue;
                 };
 
-                if identity.is_old() {
-                    let renewed = certify().and_then(|new| {
-                        identity.replace(&new);
-                        identity.server_config()
-                    });
-                    match renewed {
-                        Ok(config) => acceptor = TlsAcceptor::from(Arc::new(config)),
-                        Err(error) => {
-                            tracing::warn!(%error, "this server cannot renew its certificate")
-                        }
-                    }
-                }
-
-                let (acceptor, services) = (acceptor.clone(), services.clone());
+                let (certificates, services) = (Arc::clone(&certificates), services.clone());
                 tokio::spawn(async move {
                     if let Err(error) =
-                        connection(stream, peer.ip(), counted, &acceptor, services).await
+                        connection(stream, peer.ip(), counted, &certificates, services).await
                     {
                         tracing::debug!(%error, "connection closed");
                     }
@@ -114,27 +110,61 @@ pub(crate) async fn serve(
     }
 }
 
+/// A server is healthy if it can serve calls or forward them to a leader.
+async fn report_health(cluster: Cluster, reporter: HealthReporter) {
+    let (barn, mut reported) = (&cluster.barn, None);
+    loop {
+        let status = if barn.has_leader() && !barn.is_stale_replica() {
+            ServingStatus::Serving
+        } else {
+            ServingStatus::NotServing
+        };
+        if reported.replace(status) != Some(status) {
+            for service in ["", runi_api::v1::cluster_server::SERVICE_NAME] {
+                reporter.set_service_status(service, status).await;
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns once a peer that was a server is no longer one. A Raft stream is authorized only when it
+/// opens, so its connection has to end.
+async fn loses_access(cluster: &Cluster, peer: Option<&Peer>) {
+    let is_server = |peer: &Peer| cluster.membership.is_raft_peer(peer).unwrap_or(true);
+    let Some(peer) = peer.filter(|peer| is_server(peer)) else {
+        return std::future::pending().await;
+    };
+    while is_server(peer) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
 async fn connection(
     stream: TcpStream,
     address: IpAddr,
     counted: ConnectionPermit,
-    acceptor: &TlsAcceptor,
+    certificates: &ServerCertificates,
     services: GrpcServices,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
-    let certificate = stream
+    let handshake = async {
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        let config = certificates.config_for(start.client_hello().server_name());
+        start.into_stream(config.map_err(io::Error::other)?).await
+    };
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await??;
+    let peer = stream
         .get_ref()
         .1
         .peer_certificates()
-        .and_then(|chain| chain.first());
-    let owner = certificate
-        .map(PeerIdentity::from_certificate)
-        .unwrap_or_default();
+        .and_then(Peer::from_chain);
 
     // Nodes are exempt from the connection limit.
-    let _counted = Some(counted).filter(|_| owner.node.is_none());
-    let keep_alive = if owner.node.is_some() {
+    let cluster = services.cluster.clone();
+    let is_node = is_node(&cluster, peer.as_ref());
+    let _counted = Some(counted).filter(|_| !is_node);
+    let keep_alive = if is_node {
         KEEP_ALIVE
     } else {
         CLIENT_KEEP_ALIVE
@@ -142,9 +172,10 @@ async fn connection(
 
     let called = Arc::new(Notify::new());
     let first = Arc::clone(&called);
+    let caller = peer.clone();
     let service = hyper::service::service_fn(move |request| {
         called.notify_one();
-        call(services.clone(), owner.clone(), address, request)
+        call(services.clone(), caller.clone(), address, request)
     });
 
     let mut server = auto::Builder::new(TokioExecutor::new());
@@ -158,17 +189,35 @@ async fn connection(
         .keep_alive_interval(keep_alive)
         .keep_alive_timeout(keep_alive);
 
-    let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(stream), service));
+    let stays_idle = async {
+        if tokio::time::timeout(HANDSHAKE_TIMEOUT, first.notified())
+            .await
+            .is_ok()
+        {
+            std::future::pending::<()>().await;
+        }
+    };
     tokio::select! {
-        served = &mut serving => return served.map_err(io::Error::other),
-        called = tokio::time::timeout(HANDSHAKE_TIMEOUT, first.notified()) => called?,
+        served = server.serve_connection(TokioIo::new(stream), service) => served.map_err(io::Error::other),
+        () = stays_idle => Err(io::ErrorKind::TimedOut.into()),
+        () = loses_access(&cluster, peer.as_ref()) => Ok(()),
     }
-    serving.await.map_err(io::Error::other)
+}
+
+/// Whether a peer is a node of this cluster. Anyone can present a certificate.
+fn is_node(cluster: &Cluster, peer: Option<&Peer>) -> bool {
+    let membership = &cluster.membership;
+    peer.is_some_and(|peer| {
+        membership
+            .authenticate(peer)
+            .is_ok_and(|node| node.is_some())
+            || membership.is_raft_peer(peer).unwrap_or(false)
+    })
 }
 
 async fn call(
     services: GrpcServices,
-    owner: PeerIdentity,
+    peer: Option<Peer>,
     address: IpAddr,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
@@ -179,7 +228,7 @@ async fn call(
     let request = request.map(Body::new);
     let mut response = match dashboard::handles(&request) {
         true => dashboard::handle(services, address, request).await,
-        false => handle(services, owner, address, request).await?,
+        false => handle(services, peer, address, request).await?,
     };
 
     if is_http1 && has_body && !response.status().is_success() {
@@ -198,7 +247,7 @@ async fn call(
 /// Authenticates, rate-limits and routes a request.
 pub(crate) async fn handle(
     services: GrpcServices,
-    owner: PeerIdentity,
+    peer: Option<Peer>,
     address: IpAddr,
     mut request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
@@ -225,10 +274,11 @@ pub(crate) async fn handle(
         return Ok(reject(&error.into()));
     }
 
-    let checked = access::check(&services.cluster, &path, request.headers(), &owner);
+    let checked = access::check(&services.cluster, &path, request.headers(), peer.as_ref());
     let counted = match &checked {
-        Ok(caller) if caller.is_unchecked() => services.limits.check_address(address),
-        _ if owner.node.is_some() => Ok(()),
+        Ok(caller) if caller.is_unchecked => services.limits.check_address(address),
+        Ok(caller) if caller.agent.is_some() || path.starts_with(RAFT_PATH_PREFIX) => Ok(()),
+        _ if is_node(&services.cluster, peer.as_ref()) => Ok(()),
         Ok(caller) if !caller.name.is_empty() => services.limits.check_account(&caller.name),
         Ok(_) | Err(_) => services.limits.check_address(address),
     };
@@ -294,7 +344,7 @@ pub(crate) async fn grpc(
                 if request
                     .extensions()
                     .get::<Caller>()
-                    .is_some_and(Caller::is_unchecked) =>
+                    .is_some_and(|caller| caller.is_unchecked) =>
             {
                 return Ok(
                     leader_unavailable("this server has just become the leader; try again")
@@ -316,6 +366,7 @@ pub(crate) async fn grpc(
         "runi.v1.Agents" => services.agents.oneshot(request).await,
         "runi.v1.Logins" => services.logins.oneshot(request).await,
         "runi.v1.Nodes" => services.nodes.oneshot(request).await,
+        "grpc.health.v1.Health" => services.health.oneshot(request).await,
         "grpc.reflection.v1.ServerReflection" => {
             let builder = tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(DESCRIPTORS);
@@ -368,10 +419,9 @@ async fn forward(
         .get::<Caller>()
         .cloned()
         .unwrap_or_default();
-    let header = caller
-        .to_header()
-        .ok_or_else(|| Status::internal("cannot forward the caller's identity"))?;
-    request.headers_mut().insert(FORWARDED, header);
+    request
+        .headers_mut()
+        .insert(FORWARDED, HeaderValue::from_static("1"));
     let channel = cluster.leader_channel(leader, &caller)?;
     channel.oneshot(request).await.map_err(|error| {
         leader_unavailable(format!(

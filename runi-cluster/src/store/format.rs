@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::io;
 
 /// Increment this for every change that an earlier version would misread.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// Data that a newer version of Runi wrote.
 #[derive(Debug, thiserror::Error)]
@@ -21,13 +21,18 @@ pub struct NewerFormat {
     found: u32,
 }
 
-/// Rejects a newer format. [`crate::BarnError`] recovers the [`NewerFormat`] by downcasting.
+/// Rejects any other format. [`crate::BarnError`] recovers the [`NewerFormat`] by downcasting.
 pub(crate) fn check(found: u32, what: &str) -> io::Result<()> {
     if found > FORMAT {
         Err(io::Error::other(NewerFormat {
             what: what.to_owned(),
             found,
         }))
+    } else if found < FORMAT {
+        Err(io::Error::other(format!(
+            "{what} uses format {found} from a development build of Runi, which this version \
+             cannot read; bootstrap a new cluster in an empty directory"
+        )))
     } else {
         Ok(())
     }

@@ -19,7 +19,7 @@
 //! | `issuer` | the issuer URL for run tokens: the bootstrap node's address |
 //! | `jobs/RUN/output` | the output of an erasure or a replay, encrypted; has a lease |
 //! | `jobs/RUN/request` | the job request, encrypted; deleted when its run ends |
-//! | `keys` | the fingerprint of the servers' root key and CA key |
+//! | `keyring` | the root keys and the CA, encrypted to the servers |
 //! | `latest/WORKSPACE/ENVIRONMENT/SCENARIO` | the id of the newest run |
 //! | `lease/…` | lease bookkeeping |
 //! | `logs/RUN/ATTEMPT/NUMBER` | a log chunk |

@@ -344,7 +344,7 @@ mod tests {
                     .committed
             );
 
-            barn.copy_to(copy.clone()).await.unwrap();
+            std::fs::copy(barn.temporary_snapshot().await.unwrap(), copy.clone()).unwrap();
             barn.close().await;
         });
 

@@ -26,7 +26,7 @@ mod transaction;
 pub(crate) use history::KeyEvent;
 pub(crate) use peers::{ADMIT, RAFT_PATH_PREFIX};
 pub(crate) use service::RaftService;
-pub(crate) use snapshot::{parts, restore};
+pub(crate) use snapshot::{parts, restore, salvage};
 pub(crate) use state::{AUDIT, audit_hash};
 pub(crate) use transaction::{Transaction, TransactionOutcome};
 
@@ -133,6 +133,7 @@ pub(crate) struct Barn {
     raft: Raft,
     state: StateReader,
     id: u64,
+    directory: Arc<Path>,
     service: RaftService,
     network: peers::PeerNetwork,
     disk: Arc<DiskReserve>,
@@ -203,6 +204,7 @@ impl Barn {
             raft,
             state,
             id,
+            directory: directory.into(),
             service,
             network,
             disk,
@@ -308,13 +310,22 @@ impl Barn {
                 .is_none_or(|applied| applied.leader_id.term < metrics.current_term)
     }
 
-    /// Writes a snapshot to a file without blocking writes.
+    /// Writes a snapshot to a temporary file without blocking writes. It is beside the replica,
+    /// because it is not encrypted.
     ///
     /// # Errors
     /// When the state cannot be read, or the file cannot be written.
-    pub(crate) async fn copy_to(&self, path: PathBuf) -> Result<(), BarnError> {
+    pub(crate) async fn temporary_snapshot(&self) -> Result<tempfile::TempPath, BarnError> {
         let database = Arc::clone(&self.state.database);
-        let copy = move || snapshot::write(&database.begin_read().map_err(other)?, &path);
+        // The next start removes files with this prefix.
+        let mut builder = tempfile::Builder::new();
+        let file = builder
+            .prefix(peers::RECEIVED)
+            .tempfile_in(&self.directory)?;
+        let path = file.into_temp_path();
+
+        let copy =
+            move || snapshot::write(&database.begin_read().map_err(other)?, &path).map(|()| path);
         Ok(tokio::task::spawn_blocking(copy).await.map_err(other)??)
     }
 
@@ -482,6 +493,12 @@ impl Barn {
             addresses,
             connected,
         }
+    }
+
+    /// Whether this server leads a quorum, or follows a leader.
+    pub(crate) fn has_leader(&self) -> bool {
+        let servers = self.servers();
+        self.is_leader() || servers.leader.is_some_and(|leader| leader != servers.own)
     }
 
     /// Whether this server leads a quorum.

@@ -3,16 +3,21 @@
 //! A snapshot holds the applied state followed by each key and value, all prefixed with a 4-byte
 //! length. It ends with the `END` marker and a BLAKE3 checksum, so truncation is always detected.
 
+use super::disk::DiskReserve;
+use super::log::LogStore;
+use super::state::StateMachine;
 use super::state::{APPLIED_STATE, AppliedState, DATABASE, VALUES};
 use super::{RaftTypes, other};
 use bytes::Bytes;
 use futures::Stream;
+use openraft::RaftLogReader;
 use openraft::RaftSnapshotBuilder;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio_stream::wrappers::ReceiverStream;
 
 const FILE: &str = "snapshot";
@@ -202,7 +207,7 @@ pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + S
 pub(crate) fn restore(
     copy: impl Read,
     directory: &Path,
-    keep: impl Fn(&str, &[u8]) -> bool,
+    mut keep: impl FnMut(&str, &[u8]) -> bool,
 ) -> io::Result<()> {
     let mut reader = SnapshotReader::new(copy);
     let applied_state = reader.applied_state()?.for_new_cluster();
@@ -228,6 +233,22 @@ pub(crate) fn restore(
     }
 
     change.commit().map_err(other)
+}
+
+/// Writes a snapshot of a replica that has lost its quorum, including all entries of its log: the
+/// leader may have acknowledged some that this replica does not know to be committed.
+///
+/// This changes the replica, so `directory` must be a copy.
+pub(crate) async fn salvage(directory: &Path, path: &Path) -> io::Result<()> {
+    let disk = Arc::new(DiskReserve::open(directory));
+    let mut log = LogStore::open(&directory.join("log"), disk)?;
+    let mut machine = StateMachine::open(directory, log.clone())?;
+    machine.check()?;
+
+    let applied = machine.state.applied_state()?.applied;
+    let next = applied.map_or(0, |applied| applied.index + 1);
+    machine.apply_all(&log.try_get_log_entries(next..).await?)?;
+    write(&machine.state.database.begin_read().map_err(other)?, path)
 }
 
 /// Makes a complete file visible under its final name.

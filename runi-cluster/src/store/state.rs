@@ -296,7 +296,10 @@ impl StateMachine {
         }
     }
 
-    fn apply_all(&mut self, entries: &[EntryOf<RaftTypes>]) -> io::Result<Vec<TransactionOutcome>> {
+    pub(super) fn apply_all(
+        &mut self,
+        entries: &[EntryOf<RaftTypes>],
+    ) -> io::Result<Vec<TransactionOutcome>> {
         // redb rounds up value sizes, by at most a factor of two.
         self.unsynced += entries
             .iter()

@@ -46,12 +46,11 @@ fn storage_passes_the_openraft_suite() {
 }
 
 pub(crate) async fn open(directory: &Path) -> Barn {
-    let identity = Arc::new(
-        CertificateAuthority::open(directory, true)
-            .unwrap()
-            .issue("one", "s1", NodeRole::Server, &[])
-            .unwrap(),
-    );
+    let ca = CertificateAuthority::generate().unwrap();
+    let identity = Arc::new(super::tls::tests::identity(
+        &ca,
+        NodeRole::Server { hosts: &[] },
+    ));
     let barn = Barn::open(directory, identity, 1, Some("127.0.0.1:1"), false)
         .await
         .unwrap();
@@ -203,7 +202,7 @@ fn a_server_installs_a_snapshot_and_discards_a_corrupt_one() {
             .await
             .unwrap();
         let path = first.path().join("copy");
-        leader.copy_to(path.clone()).await.unwrap();
+        std::fs::copy(leader.temporary_snapshot().await.unwrap(), path.clone()).unwrap();
         let vote = leader.raft.metrics().borrow_watched().vote;
         let header = encode(&(vote, SnapshotFile::open(path.clone()).unwrap().meta)).unwrap();
 

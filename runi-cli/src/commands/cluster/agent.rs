@@ -61,6 +61,22 @@ pub(crate) struct StateArgs {
     /// State directory of this node (default: ~/.local/state/runi/cluster)
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
+    #[command(flatten)]
+    pub key: NodeKeyArgs,
+}
+
+/// How this node protects its private keys on disk.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct NodeKeyArgs {
+    /// File with the passphrase that wraps this node's keys
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key_wrap_command", "key_unwrap_command"])]
+    pub key_passphrase_file: Option<PathBuf>,
+    /// Shell command that encrypts this node's keys from stdin to stdout, such as a KMS call
+    #[arg(long, value_name = "COMMAND", requires = "key_unwrap_command")]
+    pub key_wrap_command: Option<String>,
+    /// Shell command that decrypts them again
+    #[arg(long, value_name = "COMMAND", requires = "key_wrap_command")]
+    pub key_unwrap_command: Option<String>,
 }
 
 /// Accepts a token or the path of a file with one. A file keeps it out of the process list.

@@ -3,7 +3,7 @@
 pub(crate) mod agent;
 mod approve;
 mod audit;
-mod auth;
+pub(crate) mod auth;
 mod catalog;
 mod check_plans;
 mod config;
@@ -36,9 +36,11 @@ pub(crate) enum ClusterCommand {
     Drain(nodes::DrainArgs),
     /// Remove a node
     Remove(nodes::NodeRemoveArgs),
-    /// Back up the cluster state to a file
+    /// Replace the cluster's CA, root key and token keys
+    RotateKeys(nodes::RotateKeysArgs),
+    /// Back up the cluster state to an encrypted file
     Backup(nodes::BackupArgs),
-    /// Restore a backup, from which `runi up` bootstraps a new cluster
+    /// Restore a backup or a surviving server, from which `runi up` bootstraps a new cluster
     Restore(nodes::RestoreArgs),
     /// Start an agent, which executes runs on this node
     Agent(agent::AgentArgs),
@@ -82,6 +84,7 @@ impl ClusterCommand {
             Self::Leave(args) => node::leave(args, global, shell),
             Self::Drain(args) => nodes::drain(args, shell),
             Self::Remove(args) => nodes::remove(args, shell),
+            Self::RotateKeys(args) => nodes::rotate_keys(args, shell),
             Self::Backup(args) => nodes::backup(args, global, shell),
             Self::Restore(args) => node::restore(args, global, shell),
             Self::Agent(args) => node::run_agent(args, global, shell),

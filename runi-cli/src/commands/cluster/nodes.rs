@@ -2,15 +2,16 @@
 
 use crate::cli::{DataFormat, FormatArgs, GlobalArgs};
 use crate::cluster::ClusterSession;
-use crate::commands::cluster::agent::{StateArgs, parse_join_token};
+use crate::commands::cluster::agent::{NodeKeyArgs, StateArgs, parse_join_token};
 use crate::error::{CommandError, Exit};
+use crate::files;
 use crate::render::text::{bytes, table};
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::JoinToken;
 use runi_api::v1::{
     Agent, BackupRequest, CreateJoinTokenRequest, DrainNodeRequest, GetStatusRequest,
-    RemoveNodeRequest, RevokeJoinTokensRequest, Server,
+    RemoveNodeRequest, RevokeJoinTokensRequest, RotateKeysRequest, Server,
 };
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -45,28 +46,64 @@ pub(crate) struct LeaveArgs {
     /// State directory of this node (default: ~/.local/state/runi/cluster)
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
+    #[command(flatten)]
+    pub key: NodeKeyArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The backup contains the cluster's keys, so anyone who has it can read all secrets.
+The cluster stays available. Nodes and credentials files switch to the new CA by themselves.
 
 Examples:
-  runi cluster backup monday.backup")]
+  runi cluster rotate-keys
+  runi cluster rotate-keys --compromised")]
+pub(crate) struct RotateKeysArgs {
+    /// Also revoke all join tokens, and the workload identity tokens of active runs
+    #[arg(long)]
+    pub compromised: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The backup is an age file. It contains the cluster's keys, so anyone who can decrypt it can read \
+all secrets. `runi up --backup-dir` schedules backups.
+
+Examples:
+  runi cluster backup monday.backup --passphrase-file passphrase.txt
+  runi cluster backup monday.backup --recipient age1ql3z7hjy…")]
 pub(crate) struct BackupArgs {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
+    /// Public age key to encrypt to (repeatable)
+    #[arg(
+        long = "recipient",
+        value_name = "KEY",
+        required_unless_present = "passphrase_file"
+    )]
+    pub recipients: Vec<String>,
+    /// File with a passphrase to encrypt with
+    #[arg(long, value_name = "FILE", conflicts_with = "recipients")]
+    pub passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Accounts, secrets, scenarios and agents remain valid. Other servers must rejoin.
+Accounts, secrets, scenarios and agents remain valid. Other servers must rejoin. If the cluster has \
+lost its quorum, restore the state directory of a surviving server.
 
 Examples:
-  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi")]
+  runi cluster restore monday.backup --identity backup-key.txt --state /var/lib/runi
+  runi cluster restore /var/lib/runi --state /var/lib/runi-recovered")]
 pub(crate) struct RestoreArgs {
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    /// A backup, or the state directory of a stopped server
+    #[arg(value_name = "FILE|DIR")]
+    pub source: PathBuf,
+    /// File with the private age key of the backup
+    #[arg(long, value_name = "FILE")]
+    pub identity: Option<PathBuf>,
+    /// File with the passphrase of the backup
+    #[arg(long, value_name = "FILE", conflicts_with = "identity")]
+    pub passphrase_file: Option<PathBuf>,
     #[command(flatten)]
     pub node: StateArgs,
 }
@@ -96,8 +133,8 @@ pub(crate) struct JoinTokenArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Use this for a node that is permanently down; on a healthy one, run `runi cluster leave`. To \
-rejoin, the node needs an empty state directory and a join token. If it was compromised, also \
-run `runi cluster join-token --revoke`.
+rejoin, the node needs an empty state directory and a join token. Removing a server rotates the \
+cluster's keys. If it was stolen, also run `runi cluster rotate-keys --compromised`.
 
 Examples:
   runi cluster remove node-3")]
@@ -169,6 +206,13 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
         &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
     ));
 
+    if let Some(keys) = status.keys {
+        let since = crate::render::cluster::time(keys.created);
+        shell.note(&format!(
+            "the keys are of generation {}, from {since}",
+            keys.generation
+        ));
+    }
     crate::commands::up::autoscale::print(&status.autoscaler.unwrap_or_default(), shell);
     Ok(Exit::Ok)
 }
@@ -239,13 +283,37 @@ pub(super) fn remove(args: &NodeRemoveArgs, shell: &Shell) -> Result<Exit, Comma
     Ok(Exit::Ok)
 }
 
+pub(super) fn rotate_keys(args: &RotateKeysArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
+    let request = RotateKeysRequest {
+        compromised: args.compromised,
+    };
+    let keys = cluster.call(async |client| client.rotate_keys(request).await)?;
+    cluster.discover()?;
+
+    let rotated = format!("the cluster's keys to generation {}", keys.generation);
+    shell.status(StatusTone::Good, "Rotated", &rotated);
+    shell.help(
+        "update any copy of `ca.pem`, the login command of CI jobs, and the `jwks.json` of your \
+         issuer",
+    );
+    Ok(Exit::Ok)
+}
+
 pub(super) fn backup(
     args: &BackupArgs,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let file = global.directory().join(&args.file);
-    let size = download_backup(&ClusterSession::connect()?, &file)?;
+    let passphrase = args.passphrase_file.as_ref();
+    let passphrase = passphrase.map(|path| files::read_passphrase(&global.directory().join(path)));
+    let request = BackupRequest {
+        recipients: args.recipients.clone(),
+        passphrase: passphrase.transpose()?.unwrap_or_default().to_string(),
+    };
+
+    let size = download_backup(&ClusterSession::connect()?, request, &file)?;
     shell.status(
         StatusTone::Good,
         "Copied",
@@ -255,7 +323,11 @@ pub(super) fn backup(
 }
 
 /// Downloads a backup, and returns its size in bytes. The file only appears once it is complete.
-fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, CommandError> {
+fn download_backup(
+    cluster: &ClusterSession,
+    request: BackupRequest,
+    path: &Path,
+) -> Result<u64, CommandError> {
     let directory = path
         .parent()
         .filter(|directory| !directory.as_os_str().is_empty())
@@ -267,7 +339,7 @@ fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, Command
     let mut size = 0;
     let mut written = Ok(());
     cluster.read(
-        async |client| client.backup(BackupRequest {}).await,
+        async |client| client.backup(request).await,
         |part| {
             size += part.content.len() as u64;
             written = std::mem::replace(&mut written, Ok(()))

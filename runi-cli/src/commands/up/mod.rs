@@ -3,10 +3,12 @@
 pub(crate) mod autoscale;
 
 use crate::commands::cluster::agent::NodeArgs;
+use crate::commands::cluster::auth::token::seconds;
 use autoscale::AutoscaleArgs;
 use clap::Args;
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -26,6 +28,15 @@ pub(crate) struct UpArgs {
     /// Host name or IP address to advertise to other nodes (default: the --listen address)
     #[arg(long, value_name = "HOST")]
     pub address: Option<String>,
+    /// URL of a proxy or load balancer, which new credentials and login commands then use
+    #[arg(long, value_name = "URL", value_parser = https_url)]
+    pub public_url: Option<String>,
+    /// Certificate chain (PEM) for browsers, proxies and API clients; reloaded when it changes
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// Private key (PEM) of --tls-cert
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
     /// Public issuer URL for run tokens (default: the bootstrap node's address)
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
@@ -38,5 +49,43 @@ pub(crate) struct UpArgs {
     #[command(flatten)]
     pub node: NodeArgs,
     #[command(flatten)]
+    pub backups: ScheduledBackupArgs,
+    #[command(flatten)]
     pub autoscale: AutoscaleArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Backups")]
+pub(crate) struct ScheduledBackupArgs {
+    /// Directory for scheduled backups of this server's replica
+    #[arg(long, value_name = "DIR", requires = "backup_recipients")]
+    pub backup_dir: Option<PathBuf>,
+    /// Public age key to encrypt them to (repeatable)
+    #[arg(long = "backup-recipient", value_name = "KEY", requires = "backup_dir")]
+    pub backup_recipients: Vec<String>,
+    /// Time between backups
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds, requires = "backup_dir")]
+    pub backup_every: u32,
+    /// Number of backups to retain
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value = "48",
+        requires = "backup_dir"
+    )]
+    pub backup_keep: NonZeroUsize,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("write a URL without a path, such as `https://runi.example.com`")]
+struct InvalidPublicUrl;
+
+fn https_url(text: &str) -> Result<String, InvalidPublicUrl> {
+    let url = text.trim_end_matches('/');
+    match url.strip_prefix("https://") {
+        Some(host) if !host.is_empty() && !host.contains(['/', '?', '#', '@', ' ']) => {
+            Ok(url.to_owned())
+        }
+        _ => Err(InvalidPublicUrl),
+    }
 }

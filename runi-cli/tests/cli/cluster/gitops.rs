@@ -39,6 +39,11 @@ impl Cluster {
     fn follow(&self, space: &Space, options: &[&str]) {
         let root = space.root();
         self.store_secret(root, "team/git");
+        let account: &[&str] = if options.contains(&"--as") {
+            &[]
+        } else {
+            &["--as", "one"]
+        };
         self.text(
             root,
             &[
@@ -51,6 +56,7 @@ impl Cluster {
                     "team/git",
                 ],
                 options,
+                account,
             ]
             .concat(),
         );
@@ -160,6 +166,7 @@ fn follow_beside_a_stalled_remote(cluster: &Cluster, space: &Space) {
             "cluster",
             "gitops",
             "add",
+            "--as=one",
             &format!("http://{}/a.git", silent.local_addr().unwrap()),
             "--workspace",
             "silent",
@@ -235,6 +242,7 @@ fn check_unsafe_settings_are_rejected(cluster: &Cluster, root: &Path) {
                         "cluster",
                         "gitops",
                         "add",
+                        "--as=one",
                         "--workspace",
                         "other",
                         option,
@@ -272,7 +280,13 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     cluster.expect(
         "bob",
         root,
-        &["cluster", "gitops", "add", "https://example.com/a.git"],
+        &[
+            "cluster",
+            "gitops",
+            "add",
+            "--as=one",
+            "https://example.com/a.git",
+        ],
         1,
         "only administrators",
     );
@@ -505,6 +519,7 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
             "cluster",
             "gitops",
             "add",
+            "--as=one",
             &serve(space.root()),
             "--secret",
             "team/git",
@@ -557,7 +572,8 @@ fn a_rollback_during_a_build_lasts() {
     cluster.text(
         &root,
         &[
-            "cluster", "gitops", "add", &address, "--secret", "team/git", "--every", "1h",
+            "cluster", "gitops", "add", "--as=one", &address, "--secret", "team/git", "--every",
+            "1h",
         ],
     );
     arrived.recv_timeout(TIMEOUT).unwrap();

@@ -406,9 +406,7 @@ fn late_rows_reach_the_earlier_day_of_a_reader() {
 fn a_restored_cluster_brings_its_readers_up_to_date() {
     let (space, mut cluster, [one, _]) = cluster_with_days();
     let root = space.root();
-    let [backup, state] = ["backup", "two"].map(|name| cluster.home.path().join(name));
-    let (backup, state) = (backup.to_str().unwrap(), state.to_str().unwrap());
-    cluster.text(root, &["cluster", "backup", backup]);
+    cluster.back_up(root, "backup");
 
     // The backup knows nothing of what `copy` publishes now.
     cluster.text(root, &["runs", "pause", "total"]);
@@ -420,12 +418,7 @@ fn a_restored_cluster_brings_its_readers_up_to_date() {
     cluster.kill("one");
     assert!(!space.text("out/total.csv").contains(&one));
 
-    cluster.text(
-        root,
-        &[
-            "cluster", "restore", backup, "--name", "two", "--state", state,
-        ],
-    );
+    assert!(cluster.restore(root, "backup", "two").status.success());
     cluster.add("two", root, SERVER);
     cluster.wait_for_row(&space, &one);
 }

@@ -7,10 +7,9 @@ use super::{Cluster, SERVER, TIMEOUT};
 use crate::support::Space;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use runi_api::v1::agents_client::AgentsClient;
-use runi_api::v1::cluster_client::ClusterClient;
 use runi_api::v1::{self as api, order};
 use runi_api::{Credentials, LoginsClient, connect, secure_channel};
+use runi_cluster::KeyProtection;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -215,7 +214,16 @@ fn ask_with_commands(cluster: &Cluster, rival: &Space, run: &str) {
     );
     rejected(&["runs", "logs", run], "no run");
     rejected(&["runs", "why", run], "no run");
-    rejected(&["cluster", "backup", "copy.backup"], "only administrators");
+    rejected(
+        &[
+            "cluster",
+            "backup",
+            "copy.backup",
+            "--passphrase-file",
+            "Runi.toml",
+        ],
+        "only administrators",
+    );
     rejected(
         &["cluster", "join-token", "--agent", "--herd", "team"],
         "only administrators",
@@ -282,17 +290,26 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Blo
         .unwrap();
     let state = tempfile::tempdir().unwrap();
     assert!(
-        runi_cluster::join_as_agent(state.path(), "agent", Some(&join_token))
-            .await
-            .is_err(),
+        runi_cluster::join_as_agent(
+            state.path(),
+            "agent",
+            Some(&join_token),
+            &KeyProtection::None
+        )
+        .await
+        .is_err(),
         "it has taken the name of an agent"
     );
     let state = tempfile::tempdir().unwrap();
-    let (identity, servers) = runi_cluster::join_as_agent(state.path(), "thief", Some(&join_token))
-        .await
-        .unwrap();
-    let channel = identity.channel(&servers[0]).unwrap();
-    let mut agents = AgentsClient::new(channel.clone());
+    let (identity, servers) = runi_cluster::join_as_agent(
+        state.path(),
+        "thief",
+        Some(&join_token),
+        &KeyProtection::None,
+    )
+    .await
+    .unwrap();
+    let mut agents = identity.agent_client(&servers[0]).unwrap();
     let text = |field: &str| victim[field].as_str().unwrap().to_owned();
     let attempt = api::Attempt {
         run: text("id"),
@@ -329,17 +346,11 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Blo
         code(agents.get_artifact(artifact.clone()).await),
         Code::PermissionDenied
     );
-    // Servers name the caller with this header when they pass a call on.
+    // Only a server can forward a call.
     let mut forged = Request::new(artifact);
-    let caller = json!({ "name": "agent", "groups": [], "is_admin": true, "agent": "agent" });
-    forged.metadata_mut().insert(
-        "runi-forwarded-for",
-        STANDARD.encode(caller.to_string()).parse().unwrap(),
-    );
-    assert_eq!(
-        code(agents.get_artifact(forged).await),
-        Code::PermissionDenied
-    );
+    let marker = "1".parse().unwrap();
+    forged.metadata_mut().insert("runi-forwarded", marker);
+    assert_eq!(code(agents.get_artifact(forged).await), Code::Unavailable);
     // After this report, the run would be placed again.
     let state = api::run::State::Cancelled.into();
     let report = api::ReportEndRequest {
@@ -351,13 +362,14 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Blo
         code(agents.report_end(report).await),
         Code::FailedPrecondition
     );
+    let administrator = api::CreateAccountRequest {
+        name: "intruder".to_owned(),
+        admin: true,
+        ..api::CreateAccountRequest::default()
+    };
     assert_eq!(
-        code(
-            ClusterClient::new(channel)
-                .backup(api::BackupRequest {})
-                .await
-        ),
-        Code::Unauthenticated
+        code(agents.create_administrator(administrator).await),
+        Code::PermissionDenied
     );
 
     ask_with_run_token(cluster, own.token, text("id")).await;

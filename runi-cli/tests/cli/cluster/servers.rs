@@ -28,26 +28,10 @@ fn earlier_versions_and_backups_bring_everything_back() {
         4
     );
 
-    let backup = cluster.home.path().join("backup");
-    cluster.text(root, &["cluster", "backup", backup.to_str().unwrap()]);
+    cluster.back_up(root, "backup");
     let before = cluster.text(root, &["runs", "--cluster"]).lines().count();
     cluster.kill("one");
-    let (state, file) = (
-        cluster.home.path().join("two"),
-        backup.to_str().unwrap().to_owned(),
-    );
-    let restored = cluster.run(
-        root,
-        &[
-            "cluster",
-            "restore",
-            &file,
-            "--name",
-            "two",
-            "--state",
-            state.to_str().unwrap(),
-        ],
-    );
+    let restored = cluster.restore(root, "backup", "two");
     assert!(
         restored.status.success()
             && errors(&restored).contains("warning: accounts, tokens and secrets are as they were")

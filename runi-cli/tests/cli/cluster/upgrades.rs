@@ -40,7 +40,7 @@ fn what_a_later_version_has_written_is_rejected() {
     let root = space.root();
     let mut cluster = Cluster::start(root);
     cluster.store_secret(root, "team/before");
-    cluster.text(root, &["cluster", "backup", "backup"]);
+    cluster.back_up(root, "backup");
     stop(&mut cluster, "one");
     let state = cluster.state("one");
     let assert_rejected = |output: Output| {
@@ -48,7 +48,7 @@ fn what_a_later_version_has_written_is_rejected() {
         assert!(
             output.status.code() == Some(4)
                 && text.contains("runi explain E1302")
-                && text.contains("format 2"),
+                && text.contains("format 3"),
             "{text}"
         );
     };
@@ -62,11 +62,12 @@ fn what_a_later_version_has_written_is_rejected() {
     };
 
     edit_node(&state, |node| {
-        assert_eq!(node.insert("version".to_owned(), 2.into()), Some(1.into()))
+        assert_eq!(node.insert("version".to_owned(), 3.into()), Some(2.into()))
     });
     assert_rejected(start());
-    // Files without a version are those of the first one.
-    edit_node(&state, |node| drop(node.remove("version")));
+    edit_node(&state, |node| {
+        drop(node.insert("version".to_owned(), 2.into()))
+    });
 
     let replace_position = |position: &[u8]| {
         let database = redb::Database::open(state.join("barn/state.redb")).unwrap();
@@ -81,21 +82,22 @@ fn what_a_later_version_has_written_is_rejected() {
         before
     };
     // Nothing after the number is as this version expects it.
-    let position = replace_position(&[2, 255]);
+    let position = replace_position(&[3, 255]);
     assert_rejected(start());
     replace_position(&position);
 
     // A backup has a line of JSON. Then comes the length of the position, and its format.
-    let backup = std::fs::read(space.path("backup")).unwrap();
+    let passphrase = age::secrecy::SecretString::from("correct horse");
+    let identity = age::scrypt::Identity::new(passphrase.clone());
+    let mut recipient = age::scrypt::Recipient::new(passphrase);
+    recipient.set_work_factor(2);
+    let backup = age::decrypt(&identity, &std::fs::read(space.path("backup")).unwrap()).unwrap();
     let copy = backup.iter().position(|byte| *byte == b'\n').unwrap() + 1;
-    for (at, later) in [("{\"version\":".len(), b'2'), (copy + 4, 2)] {
+    for (at, later) in [("{\"version\":".len(), b'3'), (copy + 4, 3)] {
         let mut changed = backup.clone();
         changed[at] = later;
-        space.write("later", changed);
-        assert_rejected(cluster.run(
-            root,
-            &["cluster", "restore", "later", "--state", "restored"],
-        ));
+        space.write("later", age::encrypt(&recipient, &changed).unwrap());
+        assert_rejected(cluster.restore(root, "later", "restored"));
     }
 
     cluster.add("one", root, SERVER);

@@ -4,7 +4,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 /// How much of the output's tail is read, in bytes.
 const TAIL: u64 = 16 << 10;
@@ -35,14 +35,8 @@ pub(super) async fn run(
 ) -> Result<(), HookError> {
     // A pipe would be held open by any process that outlives the command, such as the new agent.
     let output = tempfile::tempfile()?;
-    let (shell, option) = if cfg!(windows) {
-        ("cmd", "/C")
-    } else {
-        ("sh", "-c")
-    };
-    let mut command = Command::new(shell);
+    let mut command = crate::util::shell_command(&text);
     command
-        .args([option, &text])
         .envs(variables)
         .stdin(Stdio::piped())
         .stdout(output.try_clone()?)

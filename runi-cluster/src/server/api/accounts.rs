@@ -160,13 +160,22 @@ pub(super) async fn create_account(
     request: Request<api::CreateAccountRequest>,
 ) -> RpcResult<api::NewAccount> {
     let by = require_admin(cluster, &request, "create accounts").await?;
+    create_account_as(cluster, request.into_inner(), &by.name).await
+}
+
+/// The caller has established that `by` may create accounts.
+pub(super) async fn create_account_as(
+    cluster: &Cluster,
+    request: api::CreateAccountRequest,
+    by: &str,
+) -> RpcResult<api::NewAccount> {
     let api::CreateAccountRequest {
         name,
         groups,
         admin,
         days,
         signing_key,
-    } = request.into_inner();
+    } = request;
 
     if !is_name(&name) || !groups.iter().all(|group| is_name(group)) {
         return Err(Status::invalid_argument(
@@ -183,14 +192,11 @@ pub(super) async fn create_account(
         provider: String::new(),
         is_blocked: false,
     };
-    let (account, token) = cluster
+    cluster
         .auth
-        .create_account(&name, wanted, days, signing_key, &by.name)
-        .await?;
-    Ok(Response::new(api::NewAccount {
-        account: Some(account.to_api(&name)),
-        token,
-    }))
+        .create_account(&name, wanted, days, signing_key, by)
+        .await
+        .map(Response::new)
 }
 
 pub(super) async fn list_accounts(
@@ -228,7 +234,7 @@ pub(super) async fn trust_provider(
     let by = require_admin(cluster, &request, "trust identity providers").await?;
     let mut provider = request.into_inner().provider.unwrap_or_default();
     if provider.audience.is_empty() {
-        provider.audience = audience(cluster.identity.ca_certificate());
+        provider.audience = audience(&cluster.identity.ca_certificate());
     }
     check_provider(&provider)?;
     cluster.auth.trust_provider(&provider, &by.name).await?;

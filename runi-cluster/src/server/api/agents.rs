@@ -142,9 +142,7 @@ impl api::agents_server::Agents for AgentsService {
         };
         let cancelled: Vec<Result<Order, Status>> = active.into_iter().map(cancel).collect();
 
-        let servers = order::Order::Servers(api::Servers {
-            addresses: cluster.barn.servers().addresses.into_values().collect(),
-        });
+        let servers = order::Order::Servers(cluster.membership.servers()?);
         let first = futures::stream::iter(
             [Ok(Order {
                 order: Some(servers),
@@ -287,6 +285,25 @@ impl api::agents_server::Agents for AgentsService {
             .membership
             .renew(&agent(&request)?)
             .map(Response::new)
+    }
+
+    async fn create_administrator(
+        &self,
+        request: Request<api::CreateAccountRequest>,
+    ) -> Result<Response<api::NewAccount>, Status> {
+        let name = agent(&request)?;
+        if self
+            .0
+            .membership
+            .registered_node(&name)?
+            .0
+            .raft_id
+            .is_none()
+        {
+            let reason = "only servers can create an administrator";
+            return Err(self.0.auth.deny(&name, "create an account", reason).await);
+        }
+        super::accounts::create_account_as(&self.0, request.into_inner(), &name).await
     }
 
     async fn leave(

@@ -38,8 +38,9 @@ pub(super) async fn start_job(
     let traceparent = traceparent(&request);
     let job_request = std::mem::take(request.get_mut());
     // The request hash is stored, and an unkeyed one would reveal the data subject to brute force.
+    let keyring = cluster.vault.keyring()?;
     let key = IdempotencyKey::from_request(&request, &caller)
-        .map(|key| key.with_content(cluster.vault.request_hash(&job_request.encode_to_vec())));
+        .map(|key| key.with_content(keyring.request_hash(&job_request.encode_to_vec())));
 
     let job = job_request.job();
     let permission = permission(job)

@@ -4,7 +4,8 @@ use super::RpcResult;
 use super::accounts::check_signing_key;
 use crate::server::cluster::Cluster;
 use runi_api::v1::{
-    ListProvidersRequest, ListProvidersResponse, LogInRequest, NewAccount, logins_server,
+    AccessToken, ListProvidersRequest, ListProvidersResponse, LogInRequest, NewAccount,
+    RefreshRequest, logins_server,
 };
 use tonic::{Request, Response};
 
@@ -12,6 +13,13 @@ pub(crate) struct LoginsService(pub(crate) Cluster);
 
 #[tonic::async_trait]
 impl logins_server::Logins for LoginsService {
+    async fn refresh(&self, request: Request<RefreshRequest>) -> RpcResult<AccessToken> {
+        // A new leader may not know the token yet.
+        self.0.barn.catch_up().await?;
+        let token = &request.get_ref().refresh_token;
+        self.0.auth.refresh(token).map(Response::new)
+    }
+
     async fn list_providers(
         &self,
         _: Request<ListProvidersRequest>,

@@ -1,9 +1,11 @@
-//! Cluster status, join tokens, draining, node removal and backups.
+//! Cluster status, join tokens, draining, node removal, key rotation and backups.
 
 use super::accounts::require_admin;
 use super::{RpcResult, caller};
+use crate::auth::encryption::Recipients;
 use crate::server::cluster::Cluster;
 use crate::store::runs::{active_runs, reserved};
+use crate::util::invalid_argument;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use runi_api::v1 as api;
@@ -52,6 +54,8 @@ pub(super) async fn get_status(
             None
         },
         caller: caller.name,
+        keys: Some(cluster.vault.keyring()?.to_api()),
+        public_url: cluster.public_url.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         servers: servers.addresses.clone().into_iter().map(server).collect(),
         agents: cluster.agents.list(&used, &cluster.membership.drained()?),
@@ -66,7 +70,18 @@ pub(super) async fn backup(
     request: Request<api::BackupRequest>,
 ) -> RpcResult<BackupStream> {
     let by = require_admin(cluster, &request, "back up the cluster state").await?;
-    let parts = cluster.membership.backup(&by.name).await?;
+    let request = request.into_inner();
+    let recipients = match (request.recipients.is_empty(), request.passphrase.is_empty()) {
+        (false, true) => Recipients::parse(&request.recipients).map_err(invalid_argument)?,
+        (true, false) => Recipients::with_passphrase(&request.passphrase),
+        _ => {
+            return Err(Status::invalid_argument(
+                "a backup is encrypted with either `recipients` or a `passphrase`",
+            ));
+        }
+    };
+
+    let parts = cluster.membership.backup(recipients, &by.name).await?;
     let cluster = cluster.clone();
     // The token may be revoked while the backup is streaming.
     Ok(Response::new(
@@ -79,6 +94,16 @@ pub(super) async fn backup(
             })
             .boxed(),
     ))
+}
+
+pub(super) async fn rotate_keys(
+    cluster: &Cluster,
+    request: Request<api::RotateKeysRequest>,
+) -> RpcResult<api::Keys> {
+    let by = require_admin(cluster, &request, "rotate the cluster's keys").await?;
+    let is_compromised = request.into_inner().compromised;
+    let keys = cluster.membership.rotate_keys(is_compromised, &by.name);
+    keys.await.map(Response::new)
 }
 
 pub(super) async fn create_join_token(

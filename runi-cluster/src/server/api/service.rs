@@ -359,6 +359,10 @@ impl cluster_server::Cluster for ClusterService {
         nodes::backup(&self.0, request).await
     }
 
+    async fn rotate_keys(&self, request: Request<api::RotateKeysRequest>) -> RpcResult<api::Keys> {
+        nodes::rotate_keys(&self.0, request).await
+    }
+
     async fn create_join_token(
         &self,
         request: Request<api::CreateJoinTokenRequest>,

@@ -3,6 +3,7 @@
 //!
 //! Streaming responses are sent as server-sent events.
 
+pub(super) mod oauth;
 mod openapi;
 
 use super::api::{IDEMPOTENCY_KEY, TRACEPARENT};
@@ -162,7 +163,13 @@ pub(crate) async fn handle(services: GrpcServices, request: Request<Body>) -> Re
                 Err(error) => reject(&Status::from(error)),
             };
         }
-        run_tokens::KEYS => return document(StatusCode::OK, &services.cluster.auth.signer.keys()),
+        run_tokens::KEYS => {
+            return match services.cluster.auth.signer.keys() {
+                Ok(keys) => document(StatusCode::OK, &keys),
+                Err(error) => reject(&Status::from(error)),
+            };
+        }
+        oauth::PATH => return oauth::handle(&services.cluster.auth, request).await,
         metrics::PATH => {
             return scrape(services, request)
                 .await
@@ -251,7 +258,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
             parts.headers.get(name)?.clone(),
         ))
     };
-    let headers: HeaderMap = [IDEMPOTENCY_KEY, TRACEPARENT]
+    let headers: HeaderMap = ["authorization", IDEMPOTENCY_KEY, TRACEPARENT]
         .into_iter()
         .filter_map(header)
         .collect();

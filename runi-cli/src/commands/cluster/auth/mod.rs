@@ -114,7 +114,7 @@ pub(crate) struct AccountAddArgs {
     /// Grant administrator rights
     #[arg(long)]
     pub admin: bool,
-    /// Token lifetime
+    /// Lifetime of the refresh token
     #[arg(
         long,
         value_name = "DAYS",
@@ -220,7 +220,7 @@ fn add_account(
     let created = cluster.call(async |client| client.create_account(request.clone()).await)?;
     cluster
         .login()
-        .for_account(created.token, &key)?
+        .for_account(created.token, Some(created.refresh_token), &key)?
         .write_to(&out)?;
 
     shell.status(

@@ -102,7 +102,7 @@ pub(crate) fn create(
     match out {
         Some((out, key)) => cluster
             .login()
-            .for_account(created.token, &key)?
+            .for_account(created.token, None, &key)?
             .write_to(&out)?,
         None => shell.print(&created.token),
     }

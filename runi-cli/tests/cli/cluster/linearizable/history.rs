@@ -127,8 +127,11 @@ async fn call(mut client: Client, herd: String, kind: &Call) -> Result<Call, Sta
             client.set_secret(request).await?.into_inner().version,
         )));
     }
-    let secrets = client.list_secrets(ListSecretsRequest { herd })
-        ..ListSecretsRequest::default().await?.into_inner().secrets;
+    let request = ListSecretsRequest {
+        herd,
+        ..ListSecretsRequest::default()
+    };
+    let secrets = client.list_secrets(request).await?.into_inner().secrets;
     Ok(Call::Read(
         secrets.first().map_or(0, |secret| secret.version),
     ))
