@@ -124,6 +124,8 @@ jobs:
       # Image names are lower case.
       - id: image
         run: echo "name=ghcr.io/${RUNI_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
+      # The image installs packages, also for arm64.
+      - uses: docker/setup-qemu-action@v3
       - uses: docker/setup-buildx-action@v3
       - uses: docker/login-action@v3
         with:

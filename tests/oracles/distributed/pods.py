@@ -17,7 +17,7 @@ import yaml
 from support.servers import require
 from support.workspace import REPOSITORY
 
-# The user `nonroot` of the base image.
+# The user `nonroot` of the image.
 IMAGE_USER = 65532
 # What the base image and the container runtime provide.
 SYSTEM_DIRECTORIES = "lib lib64 usr/lib usr/lib64 etc/ssl dev proc sys".split()
