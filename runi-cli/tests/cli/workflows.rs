@@ -150,6 +150,11 @@ fn no_workflow_has_more_rights_than_it_needs() {
                 () if path.ends_with("/release.yml") && name == "publish" => {
                     &["attestations", "contents", "id-token", "packages"]
                 }
+                () if path.ends_with("/deploy.yml") => match name.as_str() {
+                    "publish" => &["id-token", "packages"],
+                    "staging" | "prod" => &["id-token"],
+                    _ => &[],
+                },
                 () => &[],
             };
             let written = job["permissions"]

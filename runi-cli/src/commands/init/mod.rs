@@ -65,6 +65,7 @@ const TEMPLATES: &[WorkspaceTemplate] = &[
         "default",
         "a working example with data, contracts, a feature and goldens",
         [
+            ".github/workflows/deploy.yml",
             ".github/workflows/runi.yml",
             ".gitignore",
             ".pre-commit-config.yaml",
