@@ -13,7 +13,7 @@ const POSTGRES_CHECKS: &str =
     "smoke cdc databases emit erasure faults incremental sql streams tutorial";
 const S3_CHECKS: &str =
     "smoke databases distributed erasure faults incremental lakehouse stores streams";
-const NODE_CHECKS: &str = "artifacts cluster dashboard editors stores telemetry";
+const NODE_CHECKS: &str = "artifacts cluster dashboard deployment editors stores telemetry";
 
 /// A program, its Debian package, and the checks that need it (`*` for all).
 const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
@@ -21,11 +21,13 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ("c++", "g++", "fuzz"),
     ("chromium", "chromium", "dashboard"),
     ("cpio", "cpio", "cgroups"),
-    ("docker-registry", "docker-registry", "artifacts"),
+    ("curl", "curl", "deployment"),
+    ("docker-registry", "docker-registry", "artifacts deployment"),
     ("faketime", "faketime", "test artifacts"),
     ("git", "git", "*"),
     ("initdb", "postgresql", POSTGRES_CHECKS),
-    ("ip", "iproute2", "test distributed"),
+    ("ip", "iproute2", "test deployment distributed"),
+    ("jq", "jq", "deployment"),
     ("make", "make", "*"),
     ("mariadb", "mariadb-client", "smoke databases streams"),
     ("mariadbd", "mariadb-server", "smoke databases streams"),
@@ -42,11 +44,22 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ),
     ("qemu-system-x86_64", "qemu-system-x86", "cgroups"),
     ("skopeo", "skopeo", "artifacts"),
+    ("systemd-analyze", "systemd", "deployment"),
 ];
 
 /// A program, its conda-forge package and version, and the checks that need it.
 const CONDA_PACKAGES: &[(&str, &str, &str, &str)] = &[
+    ("actionlint", "actionlint", "1.7.12", "deployment"),
+    ("etcd", "etcd", "3.4.16", "deployment"),
+    ("helm", "kubernetes-helm", "4.2.0", "deployment"),
+    (
+        "kube-apiserver",
+        "kubernetes-server",
+        "1.34.3",
+        "deployment",
+    ),
     ("minio", "minio-server", "2025.01.20.14.49.07", S3_CHECKS),
+    ("traefik", "traefik", "3.7.1", "deployment"),
     ("trino-server", "trino-server", "434", "lakehouse"),
 ];
 
