@@ -6,8 +6,12 @@ scrape_configs:
   - job_name: runi
     scheme: https
     scrape_interval: 15s
-    authorization:
-      credentials_file: runi-token
+    oauth2:
+      client_id: prometheus
+      client_secret_file: runi-token
+      token_url: https://127.0.0.1:7411/oauth/token
+      tls_config:
+        ca_file: ca.pem
     tls_config:
       ca_file: ca.pem
     static_configs:

@@ -2,15 +2,19 @@
 
 use crate::cgroups::CgroupHierarchy;
 use crate::executors::{AssignedExecutors, WORK_DIRECTORY};
-use crate::mount_plan::DataDirectory;
+use crate::health::NodeHealth;
 use crate::peers::PeerRouter;
 use crate::{leftovers, run};
 use runi_api::AgentClient;
-use runi_api::v1::{Attempt, Certificate, RegisterRequest, RenewRequest, Resources, order};
+use runi_api::v1::{
+    self as api, Attempt, Certificate, RegisterRequest, RenewRequest, Resources, order,
+};
 use runi_http::RetryPolicy;
+use runi_model::data_directory::DataDirectory;
 use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -58,6 +62,11 @@ pub trait ServerConnector: Send + Sync {
 /// The certificate renewal interval.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// How often the agent checks its own health.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a health check may take. A dead network file system blocks forever.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
 const RECONNECT: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 
@@ -89,6 +98,7 @@ pub struct Agent {
     pub(crate) limits: CgroupHierarchy,
     /// Cancellation handles for the attempts whose results have not been reported yet.
     active: Mutex<HashMap<(String, u32), watch::Sender<bool>>>,
+    health: watch::Sender<NodeHealth>,
     executors: AssignedExecutors,
     pub(crate) peers: Arc<PeerRouter>,
 }
@@ -118,6 +128,7 @@ impl Agent {
 
         let agent = Self {
             peers: Arc::new(PeerRouter::new(options.name.clone())),
+            health: watch::Sender::new(NodeHealth::check(&options)),
             options,
             connector,
             channels: Mutex::default(),
@@ -186,6 +197,37 @@ impl Agent {
     /// Executes orders until the node is removed from the cluster, and returns the final rejection.
     /// Runs continue while the cluster is unreachable.
     pub async fn serve(self: Arc<Self>) -> Status {
+        tokio::select! {
+            rejection = self.stay_registered() => rejection,
+            never = self.monitor_health() => match never {},
+        }
+    }
+
+    async fn monitor_health(self: &Arc<Self>) -> Infallible {
+        loop {
+            tokio::time::sleep(HEALTH_INTERVAL).await;
+            let agent = Arc::clone(self);
+            let mut check = tokio::task::spawn_blocking(move || NodeHealth::check(&agent.options));
+
+            let checked = match tokio::time::timeout(HEALTH_TIMEOUT, &mut check).await {
+                Ok(checked) => checked,
+                Err(_) => {
+                    self.health.send_modify(|health| {
+                        "its file system does not respond".clone_into(&mut health.problem);
+                    });
+                    check.await
+                }
+            };
+
+            if let Ok(health) = checked
+                && health != *self.health.borrow()
+            {
+                self.health.send_replace(health);
+            }
+        }
+    }
+
+    async fn stay_registered(self: &Arc<Self>) -> Status {
         let mut backoff = RECONNECT.backoff();
         let mut renewed: Option<Instant> = None;
 
@@ -228,8 +270,20 @@ impl Agent {
                 number: *number,
             })
             .collect();
+        let mut health = self.health.subscribe();
+        let NodeHealth { problem, data } = health.borrow_and_update().clone();
+        if !problem.is_empty() {
+            tracing::warn!(target: "runi::waiting", "this node takes no runs: {problem}");
+        }
+
+        let herd = |directory: &api::DataDirectory| match directory.herd.as_str() {
+            "" => "*".to_owned(),
+            herd => herd.to_owned(),
+        };
         let request = RegisterRequest {
-            directories: crate::job::directory_ids(&self.options.data),
+            herds: data.iter().map(herd).collect(),
+            data,
+            problem,
             name: self.options.name.clone(),
             capacity: Some(self.options.capacity),
             unenforced: self.limits.unenforced.clone(),
@@ -237,20 +291,20 @@ impl Agent {
             address: self.options.executor_address.clone().unwrap_or_default(),
             labels: self.options.labels.clone().into_iter().collect(),
             taints: self.options.taints.clone(),
-            herds: self
-                .options
-                .data
-                .iter()
-                .map(|data| data.herd.clone().unwrap_or_else(|| "*".to_owned()))
-                .collect(),
         };
 
         let mut orders = self
             .call(async |client| client.register(request).await)
             .await?;
         let end = tokio::time::Instant::now() + RENEWAL_INTERVAL;
-        // Reconnect daily, to pick up the renewed certificate.
-        while let Ok(order) = tokio::time::timeout_at(end, orders.message()).await {
+        loop {
+            let order = tokio::select! {
+                biased;
+                order = orders.message() => order,
+                _ = health.changed() => break,
+                // Reconnect daily, to pick up the renewed certificate.
+                () = tokio::time::sleep_until(end) => break,
+            };
             // The connection was healthy until now, so reset the backoff.
             let order = order
                 .inspect_err(|error| tracing::debug!(%error, "lost the connection to the cluster"));

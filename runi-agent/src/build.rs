@@ -58,6 +58,7 @@ impl Agent {
                 path: "".into(),
                 writable: false,
             }],
+            hidden: Vec::new(),
             mount_point: self.options.directory.join("root"),
             groups: groups.paths.clone(),
             hostname: "build".to_owned(),

@@ -25,6 +25,13 @@ pub enum MountError {
     SymlinkEscapes(PathBuf),
     #[error("`{0}` is reserved for Runi's state")]
     Reserved(PathBuf),
+    #[error("cannot write `{location}`: it overlaps a dataset of the herd {owner}")]
+    ForeignOutput { location: String, owner: String },
+    #[error(
+        "cannot read `{location}`: it overlaps a dataset of the herd {owner}; ask its owners for a \
+         grant in `[readers]`"
+    )]
+    NoReadGrant { location: String, owner: String },
     #[error("cannot create `{path}`: {source}")]
     Create { path: PathBuf, source: io::Error },
 }
@@ -54,6 +61,17 @@ pub enum LaunchError {
 }
 
 impl LaunchError {
+    /// Whether the same run might start on another agent.
+    pub(crate) fn is_agent_fault(&self) -> bool {
+        use MountError::{Create, NoDataDirectory, NotAllowed};
+        matches!(
+            self,
+            Self::Io { .. }
+                | Self::MissingStdin
+                | Self::Mount(Create { .. } | NoDataDirectory(_) | NotAllowed { .. })
+        )
+    }
+
     /// Adds context to an I/O error, as in "cannot {action}".
     pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         |source| Self::Io {

@@ -225,7 +225,7 @@ impl Executor {
     /// The slice of the run, with another command and a private work directory.
     fn slice(&self, pipelines: &[Pipeline], socket: Option<PathBuf>) -> Result<Slice, LaunchError> {
         let (agent, run): (&Agent, &Run) = (&self.agent, &self.run);
-        let mut mount_plan = run::plan_mounts(agent, run, pipelines, &self.start.outputs)?;
+        let mut mount_plan = run::plan_mounts(agent, run, pipelines, &self.start)?;
 
         let directory = self.work_directory();
         runi_state::create_private_directory(&directory)

@@ -1,7 +1,8 @@
 //! Erasures and replays, which differ from other runs only in how the slice receives its request
 //! and reports its result.
 
-use crate::mount_plan::{DataDirectory, MountPlan};
+use crate::health::IDS;
+use crate::mount_plan::MountPlan;
 use crate::outcome::AttemptOutcome;
 use prost::Message;
 use runi_api::MAX_JOB;
@@ -9,12 +10,6 @@ use runi_api::v1::run::State;
 use runi_api::v1::{JobOutput, Run, Start, UsedDirectory};
 use runi_model::ir::Pipeline;
 use runi_model::slice_report::JobReport;
-use std::collections::HashMap;
-use std::path::Path;
-
-/// A subdirectory of a data directory's `.runi`, with one empty file per id. Merged data
-/// directories therefore keep all their ids.
-const IDS: &str = "directories";
 
 /// The secret reference under which a slice receives its job request. This keeps the request out of
 /// files and command lines.
@@ -23,30 +18,6 @@ pub const JOB_REQUEST: &str = "job";
 /// The job-specific arguments of the slice's command.
 pub(crate) fn command(run: &Run) -> Vec<&str> {
     vec!["job", "--id", &run.id, "--herd", &run.herd]
-}
-
-/// The ids of the data directories, by herd. Directories in which no id can be stored are omitted.
-pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, String> {
-    let id = |root: &Path| {
-        let ids = runi_state::create_directory(root, IDS).ok()?;
-        std::fs::read_dir(&ids)
-            .ok()?
-            .flatten()
-            .filter_map(|entry| entry.file_name().into_string().ok())
-            .min()
-            .or_else(|| {
-                let id = uuid::Uuid::now_v7().to_string();
-                std::fs::write(ids.join(&id), "").ok().map(|()| id)
-            })
-    };
-    // The first directory of a herd wins.
-    let known = directories.iter().rev().filter_map(|one| {
-        Some((
-            one.herd.as_deref().unwrap_or("*").to_owned(),
-            id(&one.path)?,
-        ))
-    });
-    known.collect()
 }
 
 /// The arguments that tell a job which data it cannot reach.
@@ -61,7 +32,7 @@ pub(crate) fn out_of_reach(
                       agent,
                   }: &UsedDirectory| {
         let file = mount_plan
-            .root
+            .volume
             .join(runi_state::DIRECTORY)
             .join(IDS)
             .join(id);

@@ -18,13 +18,11 @@
 //! Scenarios see only the agent's data directories, each of which can be dedicated to one herd:
 //!
 //! ```
-//! use runi_agent::DataDirectory;
+//! use runi_model::data_directory::{DataDirectory, DirectoryScope};
 //!
 //! // The equivalent of `--data finance=/srv/finance`.
-//! let dedicated = DataDirectory {
-//!     herd: Some("finance".to_owned()),
-//!     path: "/srv/finance".into(),
-//! };
+//! let scope = DirectoryScope::Herd("finance".to_owned());
+//! let dedicated = DataDirectory::new(scope, "/srv/finance".into());
 //! ```
 
 mod agent;
@@ -32,11 +30,13 @@ mod build;
 mod cgroups;
 mod error;
 mod executors;
+mod health;
 mod job;
 mod leftovers;
 mod memory;
 mod mount_plan;
 mod outcome;
+mod ownership;
 mod peers;
 mod relay;
 mod run;
@@ -49,5 +49,4 @@ pub use agent::{Agent, AgentOptions, ServerConnector};
 pub use error::{CommitBuildError, LaunchError, MountError};
 pub use job::JOB_REQUEST;
 pub use memory::protect_memory;
-pub use mount_plan::DataDirectory;
 pub use peers::EXECUTOR_TOKEN;

@@ -1,8 +1,10 @@
 //! Derives the mounts of a slice: read-only inputs, writable output directories, and state.
 
 use crate::error::MountError;
+use crate::ownership::ForeignDatasets;
 use crate::slice::{Mount, SPILLS};
-use runi_api::v1::Run;
+use runi_api::v1::{Run, Start};
+use runi_model::data_directory::{DataDirectory, available_to, working_directory};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{Pipeline, RecordFormat, scheme};
@@ -13,35 +15,16 @@ use std::path::{Component, Path, PathBuf};
 /// The directory in which outputs keep their state, beside their rows.
 const DATASET_STATE: &str = "_runi";
 
-/// A host directory that scenarios may use, as given by `--data`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DataDirectory {
-    /// The herd to which it is dedicated. `None` shares it with all herds.
-    pub herd: Option<String>,
-    pub path: PathBuf,
-}
-
-/// The directories available to a herd, dedicated ones first. Relative paths resolve against the
-/// first.
-pub(crate) fn directories_of<'d>(herd: &str, directories: &'d [DataDirectory]) -> Vec<&'d Path> {
-    let own = directories
-        .iter()
-        .filter(|directory| directory.herd.as_deref() == Some(herd));
-    own.chain(
-        directories
-            .iter()
-            .filter(|directory| directory.herd.is_none()),
-    )
-    .map(|directory| directory.path.as_path())
-    .collect()
-}
-
 /// The mounts of a slice.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MountPlan {
     /// The directory against which relative paths resolve.
     pub root: PathBuf,
+    /// The data directory that `root` is, or is a subdirectory of.
+    pub volume: PathBuf,
     pub mounts: Vec<Mount>,
+    /// The foreign datasets inside the mounts that the run may not read.
+    pub hidden: Vec<PathBuf>,
     /// For an erasure: downstream scenarios in other herds that cannot be notified, because their
     /// state is not on this agent.
     pub unnotified: Vec<String>,
@@ -49,65 +32,77 @@ pub(crate) struct MountPlan {
     pub inputs: Vec<PathBuf>,
 }
 
-impl MountPlan {
-    /// Plans a scenario's mounts, and creates its output directories.
-    ///
-    /// Errors tell the operator how to provide a missing data directory.
-    pub(crate) fn for_scenario(
-        pipeline: &Pipeline,
-        run: &Run,
-        outputs: &str,
-        directories: &[DataDirectory],
-    ) -> Result<Self, MountError> {
-        let herd = run.herd.as_str();
-        let allowed = directories_of(herd, directories);
+/// Plans the mounts of one run, and creates its output directories.
+pub(crate) struct MountPlanner<'a> {
+    run: &'a Run,
+    /// The environment's output location, or empty.
+    outputs: &'a str,
+    directories: &'a [DataDirectory],
+    /// The directories of the run's herd.
+    allowed: Vec<PathBuf>,
+    root: PathBuf,
+    volume: PathBuf,
+    foreign: ForeignDatasets<'a>,
+}
 
-        let Some(root) = allowed.first() else {
+impl<'a> MountPlanner<'a> {
+    /// Errors tell the operator how to provide a missing data directory.
+    pub(crate) fn new(
+        run: &'a Run,
+        start: &'a Start,
+        directories: &'a [DataDirectory],
+    ) -> Result<Self, MountError> {
+        let available = available_to(&run.herd, directories);
+        let Some((root, first)) = available.first().cloned() else {
             return Err(MountError::NoDataDirectory(run.herd.clone()));
         };
+        for (path, directory) in &available {
+            create(&directory.path, path)?;
+        }
+
+        Ok(Self {
+            run,
+            outputs: &start.outputs,
+            directories,
+            allowed: available.into_iter().map(|(path, _)| path).collect(),
+            foreign: ForeignDatasets::new(&start.foreign_datasets, &root),
+            root,
+            volume: first.path.clone(),
+        })
+    }
+
+    /// The mounts for one scenario.
+    pub(crate) fn for_run(&self, pipeline: &Pipeline) -> Result<MountPlan, MountError> {
+        self.foreign.check(pipeline, self.outputs)?;
+
+        let mut plan = self.for_scenario(pipeline)?;
+        self.protect_foreign_datasets(&mut plan, &[pipeline]);
+        Ok(plan)
+    }
+
+    fn for_scenario(&self, pipeline: &Pipeline) -> Result<MountPlan, MountError> {
+        let root = &self.root;
 
         // The mounts by target path.
         let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
         let mut inputs = Vec::new();
-        let add = |path: &Path, writable: bool| -> Result<(), MountError> {
-            let target = normalize(&root.join(path))
-                .ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
-            let Some(base) = allowed.iter().find(|base| target.starts_with(base)) else {
-                return Err(MountError::NotAllowed {
-                    herd: run.herd.clone(),
-                    path: target,
-                });
-            };
-            // Each scenario sees only its own state, which is added below.
-            if target
-                .components()
-                .any(|part| part.as_os_str() == runi_state::DIRECTORY)
-            {
-                return Err(MountError::Reserved(path.to_owned()));
+        for (source, path) in self.local_inputs(pipeline) {
+            let mount = self.mount(path, &self.readable_by(source))?;
+            inputs.push(mount.target.clone());
+            // The run itself reports a missing file.
+            if mount.target.exists() {
+                found.insert(mount.target.clone(), mount);
             }
+        }
 
-            if writable {
-                create(base, &target)?;
-            } else {
-                inputs.push(target.clone());
-                if !target.exists() {
-                    // The run itself reports the missing file.
-                    return Ok(());
-                }
-            }
-            let path = target.strip_prefix(base).unwrap_or(&target).to_owned();
-            let mount = found.entry(target.clone()).or_insert(Mount {
-                target,
-                base: base.to_path_buf(),
-                path,
-                writable,
-            });
-            mount.writable |= writable;
-            Ok(())
-        };
+        for path in output_directories(pipeline, self.outputs) {
+            let mut mount = self.mount(path, &self.allowed)?;
+            mount.writable = true;
+            create(&mount.base, &mount.target)?;
+            found.insert(mount.target.clone(), mount);
+        }
 
-        visit_local_paths(pipeline, outputs, add)?;
-        for mount in source_states(pipeline, root, &allowed) {
+        for mount in self.source_states(pipeline) {
             if !found
                 .keys()
                 .any(|mounted| mount.target.starts_with(mounted))
@@ -118,52 +113,161 @@ impl MountPlan {
 
         // Each scenario has its own state. Otherwise it could read the quarantines of others, and
         // would recover their unfinished runs.
-        let mut states = vec![state(
-            root,
-            &pipeline.cluster_state(&run.workspace),
-            root,
-            "",
-        )?];
-        // Another data directory holds the state of other herds, or may do so later. Mask it with
-        // an empty directory.
-        for base in allowed
-            .iter()
-            .filter(|base| *base != root && found.keys().any(|mounted| base.starts_with(mounted)))
-        {
-            let hidden = base.join(runi_state::DIRECTORY);
-            if std::fs::create_dir(&hidden).is_ok() || hidden.is_dir() {
-                states.push(Mount {
-                    writable: false,
-                    ..state(root, "empty", base, "")?
-                });
+        let own = pipeline.cluster_state(&self.run.workspace);
+        let own_state = state(root, &own, root, "")?;
+
+        // Another data directory holds the state of other scenarios, or may do so later.
+        let mut hidden = Vec::new();
+        for mount in found.values() {
+            if mount.base != *root && mount.target == mount.base {
+                let state = mount.base.join(runi_state::DIRECTORY);
+                let _ = std::fs::create_dir(&state);
+                hidden.push(state);
             }
         }
-        Ok(Self {
-            root: (*root).to_owned(),
-            mounts: found.into_values().chain(states).collect(),
+
+        Ok(MountPlan {
+            root: root.clone(),
+            volume: self.volume.clone(),
+            mounts: found.into_values().chain([own_state]).collect(),
+            hidden,
             unnotified: Vec::new(),
             inputs,
         })
     }
 
+    /// A read-only mount for a path that must be inside one of `bases`.
+    fn mount(&self, path: &Path, bases: &[PathBuf]) -> Result<Mount, MountError> {
+        let target = normalize(&self.root.join(path))
+            .ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
+        let inside = |base| Some((base, target.strip_prefix(base).ok()?.to_owned()));
+        let Some((base, relative)) = bases.iter().find_map(inside) else {
+            return Err(MountError::NotAllowed {
+                herd: self.run.herd.clone(),
+                path: target,
+            });
+        };
+
+        // Each scenario sees only its own state.
+        if target.iter().any(|part| part == runi_state::DIRECTORY) {
+            return Err(MountError::Reserved(path.to_owned()));
+        }
+        Ok(Mount {
+            target,
+            base: base.clone(),
+            path: relative,
+            writable: false,
+        })
+    }
+
+    /// The directories that a source may read from: those of its own herd, and those of the owner of
+    /// a granted dataset.
+    fn readable_by(&self, source: &str) -> Vec<PathBuf> {
+        let owner = self.foreign.granted(source).into_iter();
+        let granted = owner.flat_map(|dataset| available_to(&dataset.herd, self.directories));
+        let own = self.allowed.iter().cloned();
+        own.chain(granted.map(|(path, _)| path)).collect()
+    }
+
+    fn is_local_and_permitted(&self, source: &str) -> bool {
+        scheme(source).is_none() && self.foreign.forbidden(source).is_none()
+    }
+
+    /// The location of each local source, and the path to mount for it.
+    fn local_inputs<'p>(&self, pipeline: &'p Pipeline) -> Vec<(&'p str, &'p Path)> {
+        let mounted = |(path, format): (&'p str, RecordFormat)| {
+            // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
+            // is beside the file.
+            let directory = Path::new(path)
+                .ancestors()
+                .nth(2)
+                .filter(|_| format == RecordFormat::Database);
+            (path, directory.unwrap_or_else(|| static_prefix(path)))
+        };
+
+        let inputs = pipeline.inputs();
+        let inputs = inputs.filter(|(path, _)| self.is_local_and_permitted(path));
+        inputs.map(mounted).collect()
+    }
+
+    /// Read-only mounts for the state of the datasets that the sources read, which has the labels of
+    /// their rows. It lies outside of a source that is a single file, or only part of a dataset.
+    fn source_states(&self, pipeline: &Pipeline) -> Vec<Mount> {
+        let mut mounts = Vec::new();
+        for (node, source) in pipeline.sources() {
+            let path = &source.location.path;
+            if !self.is_local_and_permitted(path) {
+                continue;
+            }
+
+            let mut datasets = pipeline.dataset_paths(node.id);
+            datasets.extend(self.foreign.granted(path).map(|it| it.location.clone()));
+            let states = datasets
+                .iter()
+                .map(|path| static_prefix(path).join(DATASET_STATE))
+                .chain([state_of_file(Path::new(path))]);
+
+            let bases = self.readable_by(path);
+            let found = states.filter_map(|state| self.mount(&state, &bases).ok());
+            mounts.extend(found.filter(|mount| mount.target.exists()));
+        }
+        mounts
+    }
+
+    /// A mount is often a whole directory, which can hold foreign datasets. Makes those that are
+    /// granted read-only, and hides the others.
+    fn protect_foreign_datasets(&self, plan: &mut MountPlan, pipelines: &[&Pipeline]) {
+        let mut used = Vec::new();
+        for pipeline in pipelines {
+            let inputs = self.local_inputs(pipeline).into_iter();
+            used.extend(inputs.map(|(source, _)| self.foreign.resolve(source)));
+        }
+
+        let mut read_only = Vec::new();
+        for (location, dataset) in self.foreign.iter() {
+            let prefix = location.literal_prefix();
+            let path = PathBuf::from(prefix.to_string());
+            let around = plan.mounts.iter().filter(|it| path.starts_with(&it.target));
+            let Some(around) = around.max_by_key(|mount| &mount.target) else {
+                continue;
+            };
+
+            // The files of a dataset with `${start}` can share their directory with the run's own.
+            let needs_inside = |mount: &Mount| {
+                mount.target.starts_with(&path) && (mount.writable || !dataset.is_readable)
+            };
+            if plan.mounts.iter().any(needs_inside) {
+                continue;
+            }
+
+            let paths = [state_of_file(&path), path];
+            if dataset.is_readable && around.writable {
+                let bases = [around.base.clone()];
+                let mounts = paths.iter().filter_map(|it| self.mount(it, &bases).ok());
+                read_only.extend(mounts.filter(|mount| mount.target.exists()));
+            } else if !dataset.is_readable && !used.iter().any(|it| it.overlaps(&prefix)) {
+                plan.hidden.extend(paths);
+            }
+        }
+        plan.mounts.extend(read_only);
+    }
+
     /// The mounts for an erasure: the files and the state of every scenario in its herd.
-    pub(crate) fn for_herd(
-        pipelines: &[Pipeline],
-        run: &Run,
-        outputs: &str,
-        directories: &[DataDirectory],
-    ) -> Result<Self, MountError> {
+    pub(crate) fn for_herd(&self, pipelines: &[Pipeline]) -> Result<MountPlan, MountError> {
+        let (run, root) = (self.run, self.root.clone());
         let is_own = |pipeline: &Pipeline| pipeline.herd_in(&run.workspace) == run.herd;
-        let (mut root, mut data, mut states) = (PathBuf::new(), BTreeSet::new(), BTreeSet::new());
-        for pipeline in pipelines.iter().filter(|pipeline| is_own(pipeline)) {
-            let mut mount_plan = Self::for_scenario(pipeline, run, outputs, directories)?;
+        let own_pipelines: Vec<&Pipeline> = pipelines.iter().filter(|it| is_own(it)).collect();
+
+        let (mut data, mut states, mut hidden) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for pipeline in &own_pipelines {
+            let mut mount_plan = self.for_scenario(pipeline)?;
             let own = pipeline.cluster_state(&run.workspace);
             mount_plan
                 .mounts
                 .retain(|mount| mount.target != mount_plan.root.join(runi_state::DIRECTORY));
             states.insert(state(&mount_plan.root, &own, &mount_plan.root, &own)?);
             data.extend(mount_plan.mounts);
-            root = mount_plan.root;
+            hidden.extend(mount_plan.hidden);
         }
 
         // A downstream scenario in another herd must not mistake a rewritten file for a new one.
@@ -184,16 +288,15 @@ impl MountPlan {
                 .iter()
                 .filter_map(|writer| pipelines.get(*writer))
                 .any(is_own);
-            if let Some(base) = directories_of(&reader.herd_in(&run.workspace), directories)
-                .first()
-                .filter(|_| reads)
+            if let Some(base) = working_directory(&reader.herd_in(&run.workspace), self.directories)
+                .filter(|base| reads && base.exists())
             {
                 let rewrites = format!(
                     "{}/{}",
                     reader.cluster_state(&run.workspace),
                     runi_state::REWRITES
                 );
-                states.insert(state(base, &rewrites, &root, &rewrites)?);
+                states.insert(state(&base, &rewrites, &root, &rewrites)?);
             } else if reads {
                 unnotified.push(reader.slug.clone());
             }
@@ -222,12 +325,16 @@ impl MountPlan {
         };
         data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_covered(mount));
 
-        Ok(Self {
+        let mut plan = MountPlan {
             root,
+            volume: self.volume.clone(),
             mounts: data.into_iter().chain(states).collect(),
+            hidden,
             unnotified,
             inputs: Vec::new(),
-        })
+        };
+        self.protect_foreign_datasets(&mut plan, &own_pipelines);
+        Ok(plan)
     }
 }
 
@@ -251,8 +358,8 @@ fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, Mo
 
 /// Creates the spill directory for steps. Spill files are anonymous, so it always looks empty.
 pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, MountError> {
-    let root = directories_of(&run.herd, directories).into_iter().next();
-    let root = root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
+    let root = working_directory(&run.herd, directories);
+    let root = &root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
     Ok(Mount {
         target: SPILLS.into(),
         ..state(root, &directory_of(run, "steps", &run.scenario), root, "")?
@@ -323,83 +430,37 @@ fn normalize(path: &Path) -> Option<PathBuf> {
     Some(normal)
 }
 
-/// Read-only mounts for the state of the datasets that the sources read, which has the labels of
-/// their rows. It lies outside of a source that is a single file, or only part of a dataset.
-fn source_states(pipeline: &Pipeline, root: &Path, allowed: &[&Path]) -> Vec<Mount> {
-    let mut paths: Vec<PathBuf> = Vec::new();
-    for (node, source) in pipeline.sources() {
-        if source.location.scheme().is_some() {
-            continue;
-        }
-
-        let datasets = pipeline.dataset_paths(node.id);
-        paths.extend(
-            datasets
-                .iter()
-                .map(|path| static_prefix(path).join(DATASET_STATE)),
-        );
-
-        let path = &source.location.path;
-        let (directory, name) = path.rsplit_once('/').unwrap_or((".", path));
-        paths.push(format!("{directory}/{DATASET_STATE}/{name}.state").into());
-    }
-
-    let mount = |path: PathBuf| {
-        let target = normalize(&root.join(path)).filter(|target| target.exists())?;
-        let base = allowed.iter().find(|base| target.starts_with(base))?;
-        Some(Mount {
-            path: target.strip_prefix(base).ok()?.to_owned(),
-            base: base.to_path_buf(),
-            target,
-            writable: false,
-        })
-    };
-    paths.into_iter().filter_map(mount).collect()
+/// Where a dataset that is a single file keeps its state.
+fn state_of_file(file: &Path) -> PathBuf {
+    let mut name = file.file_name().unwrap_or_default().to_owned();
+    name.push(".state");
+    file.with_file_name(DATASET_STATE).join(name)
 }
 
-/// Calls `add` with each local path that a scenario uses, and whether it is written.
-fn visit_local_paths(
-    pipeline: &Pipeline,
-    outputs: &str,
-    mut add: impl FnMut(&Path, bool) -> Result<(), MountError>,
-) -> Result<(), MountError> {
+/// The local directories that a scenario writes to.
+fn output_directories<'p>(pipeline: &'p Pipeline, outputs: &'p str) -> Vec<&'p Path> {
     let is_local = |path: &&str| scheme(path).is_none();
-    for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
-        // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
-        // is beside the file.
-        let directory = Path::new(path)
-            .ancestors()
-            .nth(2)
-            .filter(|_| format == RecordFormat::Database);
-        add(directory.unwrap_or_else(|| static_prefix(path)), false)?;
-    }
-
     let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
     let sinks = pipeline
         .sinks
         .iter()
+        .filter(|_| outputs.is_empty())
         .map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
-    for path in sinks.chain(alerts).filter(is_local) {
-        let prefix = static_prefix(path);
-        add(
-            if prefix == Path::new(path) {
-                prefix.parent().unwrap_or(Path::new(""))
-            } else {
-                prefix
-            },
-            true,
-        )?;
-    }
 
-    if !outputs.is_empty() && is_local(&outputs) {
-        add(Path::new(outputs), true)?;
-    }
-    Ok(())
+    let directory = |path: &'p str| match static_prefix(path) {
+        file if file == Path::new(path) => file.parent().unwrap_or(Path::new("")),
+        prefix => prefix,
+    };
+    let redirect = Some(outputs).filter(|outputs| !outputs.is_empty() && is_local(outputs));
+
+    let declared = sinks.chain(alerts).filter(is_local).map(directory);
+    declared.chain(redirect.map(Path::new)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use runi_model::data_directory::DirectoryScope;
     use runi_model::ir::SourceOrigin;
 
     #[test]
@@ -407,11 +468,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let own = directory.path().join("own");
         let common = directory.path().join("common");
-        let data =
-            [(Some(String::new()), &own), (None, &common)].map(|(herd, path)| DataDirectory {
-                herd,
-                path: path.clone(),
-            });
+        let data = [
+            DataDirectory::new(DirectoryScope::Herd(String::new()), own.clone()),
+            DataDirectory::new(DirectoryScope::Shared, common.clone()),
+        ];
         data.iter()
             .for_each(|data| std::fs::create_dir(&data.path).unwrap());
 
@@ -436,27 +496,21 @@ mod tests {
                 nodes,
                 ..Pipeline::new("a", SourceOrigin::default(), "dev")
             };
-            MountPlan::for_scenario(&pipeline, &Run::default(), "", &data)
-                .map(|mount_plan| mount_plan.mounts)
+            MountPlanner::new(&Run::default(), &Start::default(), &data)?.for_run(&pipeline)
         };
 
-        assert_eq!(read("data/missing.csv").unwrap().len(), 1);
+        assert_eq!(read("data/missing.csv").unwrap().mounts.len(), 1);
 
         std::fs::create_dir_all(own.join("out/_runi")).unwrap();
         for file in ["out/a.parquet", "out/_runi/a.parquet.state"] {
             std::fs::write(own.join(file), "").unwrap();
         }
         let state = own.join("out/_runi/a.parquet.state");
-        let mounts = read("out/a.parquet").unwrap();
+        let mounts = read("out/a.parquet").unwrap().mounts;
         assert!(mounts.iter().any(|it| it.target == state && !it.writable));
 
-        let cover = Mount {
-            target: common.join(".runi"),
-            base: own,
-            path: ".runi/empty".into(),
-            writable: false,
-        };
-        assert!(read("../common/*/*.jsonl").unwrap().contains(&cover));
+        let plan = read("../common/*/*.jsonl").unwrap();
+        assert_eq!(plan.hidden, [common.join(".runi")]);
 
         for hidden in ["/run/token", "/state/runi/key", "../../run/token"] {
             assert!(

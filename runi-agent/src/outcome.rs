@@ -43,6 +43,8 @@ pub(crate) struct AttemptOutcome {
     pub output: Option<JobOutput>,
     /// Whether the run failed because a step's slice exited.
     pub has_lost_step: bool,
+    /// Whether the slice never started, for a reason that another agent may not have.
+    pub is_agent_fault: bool,
 }
 
 impl AttemptOutcome {
@@ -105,6 +107,7 @@ impl AttemptOutcome {
             examples: examples(&output),
             stale_intervals: stale_intervals(&output),
             has_lost_step,
+            is_agent_fault: state == State::Failed && exit_code(status) == i32::from(NOT_ISOLATED),
             ..Self::failed(reason)
         }
     }

@@ -4,7 +4,7 @@ use crate::agent::{Agent, is_transient};
 use crate::error::LaunchError;
 use crate::executors::staging_prefix;
 use crate::job::{self, JOB_REQUEST};
-use crate::mount_plan::{MountPlan, directories_of};
+use crate::mount_plan::{MountPlan, MountPlanner};
 use crate::outcome::{AttemptOutcome, MAX_RECORD};
 use crate::peers::{EXECUTOR_TOKEN, PeerSockets};
 use crate::relay::EgressRelay;
@@ -18,6 +18,7 @@ use runi_api::v1::{
     Start, Usage,
 };
 use runi_http::RetryPolicy;
+use runi_model::data_directory::working_directory;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
@@ -76,7 +77,10 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
     .filter(|own| !own.path.is_empty());
 
     let fetched = fetch(agent, &run, &archive).await;
-    let failed = |error: &LaunchError| AttemptOutcome::failed(error.to_string());
+    let failed = |error: &LaunchError| AttemptOutcome {
+        is_agent_fault: error.is_agent_fault(),
+        ..AttemptOutcome::failed(error.to_string())
+    };
     let mut end = match &fetched {
         Ok(pipelines) => execute(
             agent, start, &run, pipelines, &archive, &mut steps, cancelled,
@@ -99,10 +103,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         ..Usage::default()
     };
 
-    let root = directories_of(&run.herd, &agent.options.data)
-        .first()
-        .map(|root| root.to_path_buf())
-        .unwrap_or_default();
+    let root = working_directory(&run.herd, &agent.options.data).unwrap_or_default();
     let pipeline = fetched
         .ok()
         .and_then(|mut pipelines| pipelines.pop())
@@ -125,6 +126,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         examples: end.examples,
         stale_intervals: end.stale_intervals,
         output: end.output,
+        is_agent_fault: end.is_agent_fault,
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
@@ -155,7 +157,7 @@ async fn execute(
 ) -> Result<AttemptOutcome, LaunchError> {
     wait_for_interval_end(run, pipelines, cancelled.clone()).await;
     let begin = Instant::now();
-    let mount_plan = plan_mounts(agent, run, pipelines, &start.outputs)?;
+    let mount_plan = plan_mounts(agent, run, pipelines, &start)?;
 
     // Other platforms cannot enforce limits, so all steps run in the main slice.
     if cfg!(target_os = "linux") {
@@ -264,13 +266,12 @@ pub(crate) fn plan_mounts(
     agent: &Agent,
     run: &Run,
     pipelines: &[Pipeline],
-    outputs: &str,
+    start: &Start,
 ) -> Result<MountPlan, LaunchError> {
+    let planner = MountPlanner::new(run, start, &agent.options.data)?;
     let mount_plan = match pipelines.first() {
-        Some(_) if run.job().is_for_herd() => {
-            MountPlan::for_herd(pipelines, run, outputs, &agent.options.data)?
-        }
-        Some(pipeline) => MountPlan::for_scenario(pipeline, run, outputs, &agent.options.data)?,
+        Some(_) if run.job().is_for_herd() => planner.for_herd(pipelines)?,
+        Some(pipeline) => planner.for_run(pipeline)?,
         None => return Err(LaunchError::MissingScenario),
     };
     Ok(mount_plan)
@@ -498,6 +499,7 @@ pub(crate) fn slice(
     Slice {
         root: mount_plan.root,
         mounts,
+        hidden: mount_plan.hidden,
         mount_point: agent.options.directory.join("root"),
         groups: Vec::new(),
         hostname: run.scenario.chars().take(63).collect(),

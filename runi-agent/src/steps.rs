@@ -55,6 +55,7 @@ impl StepSlice {
         let slice = Slice {
             root: SPILLS.into(),
             mounts: vec![spills(run, &agent.options.data)?],
+            hidden: Vec::new(),
             mount_point: agent.options.directory.join("root"),
             groups: groups.paths.clone(),
             hostname: run.scenario.chars().take(63).collect(),

@@ -4,8 +4,7 @@ use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{
-    ContractBinding, DataLocation, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
-    SourceNode, path_in_location,
+    ContractBinding, DataLocation, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
 };
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
@@ -118,24 +117,6 @@ fn dataset_id(workspace: &str, environment: &str, herd: &str, location: &str) ->
     hash.to_hex().chars().take(16).collect()
 }
 
-/// The effective location of a sink. An environment's `outputs` setting redirects it.
-#[must_use]
-pub fn sink_location(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
-    let path = &sink.location.path;
-    match (
-        outputs,
-        sink.location.format.connection(),
-        path.rsplit_once('/'),
-    ) {
-        (None, ..) => path.clone(),
-        (_, Some(_), Some((database, table))) => {
-            format!("{database}/{environment}_{table}")
-        }
-        _ if std::path::Path::new(path).starts_with(runi_state::DIRECTORY) => path.clone(),
-        (Some(outputs), ..) => path_in_location(outputs, path),
-    }
-}
-
 /// The names of the sources that feed a sink.
 fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
     let mut reached = BTreeSet::from([sink.input]);
@@ -181,7 +162,11 @@ impl Catalog {
         };
         let written: Vec<usize> = sinks()
             .map(|(pipeline, sink)| {
-                catalog.add_output(pipeline, sink, &sink_location(sink, environment, outputs))
+                catalog.add_output(
+                    pipeline,
+                    sink,
+                    &sink.location.redirected(environment, outputs),
+                )
             })
             .collect();
 

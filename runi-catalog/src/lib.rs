@@ -29,6 +29,6 @@ pub mod pages;
 mod summary;
 pub mod web;
 
-pub use catalog::{Catalog, Dataset, DatasetColumn, DatasetWriter, sink_location};
+pub use catalog::{Catalog, Dataset, DatasetColumn, DatasetWriter};
 pub use health::{Health, RunOutcomes};
 pub use summary::summarize;

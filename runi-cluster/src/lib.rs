@@ -49,6 +49,7 @@ mod server;
 mod store;
 mod util;
 
+pub use auth::audit_archive::AuditArchive;
 pub use auth::encryption::InvalidRecipient;
 pub use deploy::sandbox::SliceLauncher;
 pub use membership::backup::BackupSchedule;
@@ -58,6 +59,7 @@ pub use membership::local_node::{join, join_as_agent, store_certificate, store_s
 pub use membership::node_key::{KeyProtection, NodeKeyError};
 pub use membership::restore::{BackupKey, RestoreSource, restore};
 pub use scheduling::autoscaler::AutoscalerConfig;
+pub use scheduling::gc::RetentionPolicy;
 pub use server::{CertificateFiles, ClusterServer, ServerOptions};
 pub use store::BarnError;
 pub use store::format::NewerFormat;

@@ -37,6 +37,7 @@
 
 pub mod compatibility;
 pub mod contract;
+pub mod data_directory;
 pub mod diagnostic;
 pub mod diagnostics;
 pub mod document;
@@ -45,6 +46,7 @@ pub mod glob;
 pub mod graph;
 pub mod interval;
 pub mod ir;
+pub mod location_pattern;
 pub mod lookup;
 pub mod markdown;
 pub mod name;

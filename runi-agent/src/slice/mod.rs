@@ -81,6 +81,8 @@ pub struct Slice {
     /// The working directory.
     pub(crate) root: PathBuf,
     pub(crate) mounts: Vec<Mount>,
+    /// Paths inside the mounts that appear empty and read-only.
+    pub(crate) hidden: Vec<PathBuf>,
     /// An empty directory, on which the new root is mounted.
     pub(crate) mount_point: PathBuf,
     /// The cgroups that the process joins.

@@ -5,7 +5,7 @@ use super::{Mount, Slice};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
-    mount_change, mount_remount, move_mount, open_tree, unmount,
+    mount_bind, mount_change, mount_remount, move_mount, open_tree, unmount,
 };
 use rustix::process::pivot_root;
 use std::ffi::{CStr, CString};
@@ -119,12 +119,35 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
             .map_err(failed("protect", &mount.target))?;
     }
 
+    hide(root, slice.hidden.iter().map(|path| inside(path)))?;
+
     fs::create_dir_all(inside(&slice.root))?;
     std::env::set_current_dir(root)?;
     pivot_root(".", ".").map_err(failed("change the root to", root))?;
     unmount(".", UnmountFlags::DETACH).map_err(failed("leave", Path::new("/")))?;
     mount_remount("/", MountFlags::BIND | MountFlags::RDONLY | SAFE, c"")
         .map_err(failed("protect", Path::new("/")))
+}
+
+/// Covers each path with an empty file or directory from `root`.
+fn hide(root: &Path, paths: impl Iterator<Item = PathBuf>) -> io::Result<()> {
+    let (directory, file) = (root.join("run/empty"), root.join("run/empty-file"));
+    fs::create_dir_all(&directory)?;
+    File::create(&file)?;
+
+    for path in paths {
+        let cover = match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_dir() => &directory,
+            Ok(found) if found.is_file() => &file,
+            // A link can only lead to what the slice sees anyway.
+            _ => continue,
+        };
+
+        mount_bind(cover, &path).map_err(failed("hide", &path))?;
+        mount_remount(&path, MountFlags::BIND | SAFE | MountFlags::RDONLY, c"")
+            .map_err(failed("protect", &path))?;
+    }
+    Ok(())
 }
 
 /// Opens a mount's source, rejecting symbolic links that escape its base.

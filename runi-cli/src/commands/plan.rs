@@ -20,7 +20,7 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Legend: + new, ~ changed, - removed, > rerun, ! drifted (no successful run of this version), * \
-overridden, ? awaiting approval.
+overridden, ? awaiting approval, x breaks a consumer in another deployment.
 
 Examples:
   runi plan

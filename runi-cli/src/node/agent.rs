@@ -6,12 +6,14 @@ use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
 use crate::shell::{Shell, StatusTone};
-use runi_agent::{Agent, DataDirectory, ServerConnector};
+use runi_agent::{Agent, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
     KeyProtection, NodeIdentity, has_left, is_leaving, join_as_agent, lock_state_directory,
     store_certificate, store_server_addresses,
 };
+use runi_model::data_directory::{DataDirectory, DirectoryScope};
+use runi_model::path::normalized;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -28,26 +30,32 @@ fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
     });
     let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
 
-    for (inner, path) in data.iter().zip(&paths) {
-        let Some(herd) = &inner.herd else { continue };
-        let outer = data
-            .iter()
-            .zip(&paths)
-            .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
+    let located = || data.iter().zip(&paths);
+    for (inner, path) in located().filter(|(inner, _)| inner.scope != DirectoryScope::Shared) {
+        let outer = located()
+            .find(|(outer, around)| outer.scope != inner.scope && path.starts_with(around));
         if let Some((outer, _)) = outer {
             let message = format!(
-                "`{}` is only for the herd `{herd}`, but is inside `{}`",
+                "`{}` is only for {}, but is inside `{}`, which others can use",
                 inner.path.display(),
+                users(&inner.scope),
                 outer.path.display()
             );
             return Err(
-                CommandError::usage(format!("{message}, which others can use"))
-                    .hint("name separate directories with `--data`"),
+                CommandError::usage(message).hint("name separate directories with `--data`")
             );
         }
     }
 
     Ok(())
+}
+
+fn users(scope: &DirectoryScope) -> String {
+    match scope {
+        DirectoryScope::Herd(herd) => format!("the herd `{herd}`"),
+        DirectoryScope::PerHerd => "one subdirectory per herd".to_owned(),
+        DirectoryScope::Shared => "all herds".to_owned(),
+    }
 }
 
 impl StateArgs {
@@ -93,25 +101,28 @@ impl NodeKeyArgs {
 }
 
 impl NodeArgs {
-    /// Resolves each `--data [HERD=]DIR` against the directory of `-C`.
+    /// Resolves `--data-root` and each `--data [HERD=]DIR` against the directory of `-C`.
     pub(super) fn data_directories(
         &self,
         global: &GlobalArgs,
     ) -> Result<Vec<DataDirectory>, CommandError> {
-        let resolve = |text: &String| {
-            let (herd, path) = match text.split_once('=') {
-                Some((herd, path)) => (Some(herd.to_owned()), path),
-                None => (None, text.as_str()),
-            };
-            if path.is_empty() {
+        let listed = self.data.iter().map(|text| match text.split_once('=') {
+            Some((herd, path)) => (DirectoryScope::Herd(herd.to_owned()), path),
+            None => (DirectoryScope::Shared, text.as_str()),
+        });
+        let root = self.data_root.as_deref();
+        let root = root.map(|path| (DirectoryScope::PerHerd, path));
+
+        let resolve = |(scope, path): (DirectoryScope, &str)| {
+            if path.is_empty() || scope == DirectoryScope::Herd(String::new()) {
                 return Err(CommandError::usage("`--data` needs a directory"));
             }
 
             let path = std::path::absolute(global.directory().join(path))
                 .map_err(CommandError::io("use", path))?;
-            Ok(DataDirectory { herd, path })
+            Ok(DataDirectory::new(scope, normalized(&path)))
         };
-        self.data.iter().map(resolve).collect()
+        listed.chain(root).map(resolve).collect()
     }
 
     /// Binds `--executor-listen`, and returns the address for other agents.
@@ -142,27 +153,23 @@ impl NodeArgs {
         data: Vec<DataDirectory>,
         shell: &Shell,
     ) -> Result<Arc<Agent>, CommandError> {
-        for DataDirectory { herd, path } in &data {
+        for DataDirectory { scope, path, .. } in &data {
             if !path.is_dir() {
                 return Err(CommandError::usage(format!(
                     "`--data`: `{}` is not a directory",
                     path.display()
                 )));
             }
-            let herd = herd.as_ref().map_or_else(
-                || "all herds".to_owned(),
-                |herd| format!("the herd `{herd}`"),
-            );
             shell.status(
                 StatusTone::Note,
                 "Using",
-                &format!("the data in `{}` for {herd}", path.display()),
+                &format!("the data in `{}` for {}", path.display(), users(scope)),
             );
         }
 
         check_separate(&data)?;
         if data.is_empty() {
-            shell.warn("this node has no data directory; add one with `--data DIR`");
+            shell.warn("this node has no data directory; add one with `--data-root DIR`");
         }
 
         let directory = &connector.directory.clone();

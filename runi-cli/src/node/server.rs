@@ -9,12 +9,14 @@ use crate::host::runtime;
 use crate::login::SavedCredentials;
 use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
-use runi_agent::{Agent, DataDirectory};
+use runi_agent::Agent;
+use runi_cluster::{AuditArchive, RetentionPolicy};
 use runi_cluster::{
     AutoscalerConfig, BackupSchedule, CertificateFiles, ClusterServer, NodeError, ServerOptions,
     SliceLauncher, lock_state_directory,
 };
 use runi_lang::workspace::WorkingCopy;
+use runi_model::data_directory::{DataDirectory, DirectoryScope};
 use runi_sbom::SigningKey;
 use runi_telemetry::Telemetry;
 use std::fmt::Display;
@@ -45,7 +47,7 @@ pub(crate) fn run_server(
     let mut data = node.data_directories(global)?;
     if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
         let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
-        data.push(DataDirectory { herd: None, path });
+        data.push(DataDirectory::new(DirectoryScope::Shared, path));
     }
 
     protect_memory()?;
@@ -113,7 +115,7 @@ fn server_options(
 ) -> Result<ServerOptions, CommandError> {
     let resolve = |path: &PathBuf| global.directory().join(path);
     let certificate = args.tls_cert.as_ref().zip(args.tls_key.as_ref());
-    let backups = &args.backups;
+    let (backups, retention) = (&args.backups, &args.retention);
 
     Ok(ServerOptions {
         directory: directory.to_owned(),
@@ -133,6 +135,17 @@ fn server_options(
             interval: Duration::from_secs(backups.backup_every.into()),
             keep: backups.backup_keep,
         }),
+        retention: RetentionPolicy {
+            runs: retention.keep_runs,
+            logs: retention.keep_logs.unwrap_or(usize::MAX),
+            audit: retention
+                .audit_archive
+                .as_ref()
+                .map(|directory| AuditArchive {
+                    directory: resolve(directory),
+                    keep: retention.keep_audit_records,
+                }),
+        },
         issuer: args
             .issuer
             .as_ref()

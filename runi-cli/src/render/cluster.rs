@@ -3,6 +3,7 @@
 use super::run::undelivered_alert;
 use super::text::{bytes, duration, number, plural, table};
 use crate::shell::{Shell, StatusTone};
+use runi_api::v1::BrokenConsumer;
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
 use runi_api::v1::{
@@ -384,9 +385,22 @@ pub(crate) fn plan(plan: &Plan) -> String {
         )
     };
 
+    let broken = |consumer: &BrokenConsumer| {
+        format!(
+            "\x1b[31mx\x1b[0m breaks `{}` of `{}` in `{}`  (herd `{}` reads `{}`: {})\n",
+            consumer.scenario,
+            consumer.workspace,
+            consumer.environment,
+            consumer.herd,
+            consumer.dataset,
+            consumer.reason
+        )
+    };
+
     plan.actions
         .iter()
         .map(line)
+        .chain(plan.broken_consumers.iter().map(broken))
         .chain(overrides)
         .chain(plan.demands.iter().map(demand))
         .collect()

@@ -1,5 +1,6 @@
 //! A cluster: `runi up`, and everything that people do with it.
 
+mod access_matrix;
 mod alerts;
 mod approvals;
 mod audit;
@@ -16,11 +17,14 @@ mod disks;
 mod drift;
 #[cfg(target_os = "linux")]
 mod ends;
+mod environments;
 #[cfg(target_os = "linux")]
 mod executors;
 mod gitops;
 #[cfg(target_os = "linux")]
 mod jobs;
+#[cfg(target_os = "linux")]
+mod keys;
 #[cfg(target_os = "linux")]
 mod leaders;
 mod leaving;
@@ -29,10 +33,13 @@ mod linearizable;
 #[cfg(target_os = "linux")]
 mod outages;
 mod overrides;
+mod ownership;
 mod placement;
 #[cfg(target_os = "linux")]
 mod processes;
 mod remote;
+#[cfg(target_os = "linux")]
+mod resilience;
 mod roles;
 mod runs;
 #[cfg(target_os = "linux")]

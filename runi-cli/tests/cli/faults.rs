@@ -373,6 +373,33 @@ fn two_runs_cannot_write_one_output() {
 }
 
 #[test]
+fn a_timeout_ends_the_wait_for_a_frozen_run() {
+    let space = slow();
+    let mut first = start(&space, &["run"]);
+    wait_until_writing(&space, &mut first);
+    let signal = |name: &str| {
+        let sent = Command::new("kill")
+            .args([name, &first.id().to_string()])
+            .status();
+        assert!(sent.unwrap().success());
+    };
+    signal("-STOP");
+
+    space.replace(
+        "features/copy.dsl",
+        " as rows\n",
+        " as rows\n  @timeout(2s)\n",
+    );
+    let second = space.runi(&["run", "--wait"]);
+    signal("-CONT");
+
+    assert_ne!(second.code, Some(0));
+    second.stderr_has(&["E0809", "2s"]);
+    finish(first).exits(0);
+    assert_complete(&space);
+}
+
+#[test]
 fn concurrent_runs_succeed_or_report_the_lock() {
     let space = Space::rows("id,name\n1,a\n");
     let children: Vec<Child> = (0..6).map(|_| start(&space, &["run", "--force"])).collect();

@@ -2,6 +2,7 @@
 //! it describes, and is visible to the herds that it concerns.
 
 use super::Auth;
+use super::audit_archive::{ARCHIVED, ChainPosition};
 use crate::store::keys::HerdId;
 use crate::store::table::{Plain, Table, to_json};
 use crate::store::{AUDIT, BarnError, Transaction, audit_hash};
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tonic::Status;
 
 /// Each value is a 32-byte chain hash, followed by the record as JSON.
-const AUDIT_LOG: Table<str, Vec<u8>, Plain> = Table::new(AUDIT);
+pub(super) const AUDIT_LOG: Table<str, Vec<u8>, Plain> = Table::new(AUDIT);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct AuditEntry {
@@ -181,18 +182,36 @@ impl Auth {
         Status::permission_denied(reason)
     }
 
-    /// Verifies the whole hash chain and returns the newest records that match the filters.
+    /// Verifies the hash chain from the last archived record, and returns the newest records that
+    /// match the filters.
     pub(crate) fn audit_report(
         &self,
         herds: AuditFilter<'_>,
         limit: usize,
         period: Option<&Range<SystemTime>>,
     ) -> Result<AuditReport, BarnError> {
+        loop {
+            let start = ARCHIVED.value(&self.barn)?;
+            let report = self.scan_audit_log(start.unwrap_or_default(), herds, limit, period)?;
+            // Records that were archived during the scan look like a gap.
+            if ARCHIVED.value(&self.barn)? == start {
+                return Ok(report);
+            }
+        }
+    }
+
+    fn scan_audit_log(
+        &self,
+        start: ChainPosition,
+        herds: AuditFilter<'_>,
+        limit: usize,
+        period: Option<&Range<SystemTime>>,
+    ) -> Result<AuditReport, BarnError> {
         let (total, newest) = self.barn.audited()?;
-        let mut last = [0; 32];
+        let mut last = start.hash;
         let mut records = VecDeque::new();
         let mut damaged = 0;
-        let mut number = 0;
+        let mut number = start.number;
         let mut after = String::new();
 
         loop {
@@ -200,7 +219,7 @@ impl Auth {
             // Ignore records that were appended during the scan.
             for entry in entries
                 .iter()
-                .take(usize::try_from(total - number).unwrap_or(usize::MAX))
+                .take(usize::try_from(total.saturating_sub(number)).unwrap_or(usize::MAX))
             {
                 let Some((hash, text)) = entry.bytes.split_first_chunk::<32>() else {
                     continue;
@@ -243,6 +262,7 @@ impl Auth {
         Ok(AuditReport {
             records: records.into(),
             damaged,
+            archived: start.number,
             last_hash: blake3::Hash::from(last).to_hex().to_string(),
         })
     }

@@ -120,6 +120,24 @@ impl DeployedHerd {
         restored
     }
 
+    /// The locations that `[readers]` grants to a herd. `environment` is that of this herd.
+    pub(crate) fn readable_by(
+        &self,
+        reader: &HerdId,
+        environment: &str,
+    ) -> impl Iterator<Item = &str> {
+        let declared = self.declared.iter().flat_map(|herd| &herd.readers);
+        let effective = declared.filter(move |grant| {
+            grant.herd == reader.name()
+                && slug(grant.environment.as_deref().unwrap_or(environment)) == reader.environment()
+                && !self.is_revoked(&Grant::Read {
+                    reader: reader.clone(),
+                    location: grant.location.clone(),
+                })
+        });
+        effective.map(|grant| grant.location.as_str())
+    }
+
     pub(crate) fn is_revoked(&self, grant: &Grant) -> bool {
         self.revoked.contains(grant)
     }

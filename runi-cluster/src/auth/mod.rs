@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod audit;
+pub(crate) mod audit_archive;
 pub(crate) mod caller;
 pub(crate) mod encryption;
 pub(crate) mod herds;

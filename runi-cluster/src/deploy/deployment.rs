@@ -6,7 +6,7 @@ use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::table::{Key, Nested, Table};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Executor, Plan, Resources, Run, StepLimits};
-use runi_catalog::{Catalog, sink_location};
+use runi_catalog::Catalog;
 use runi_lang::workspace::files::{FileRole, WorkspaceScope};
 use runi_lang::workspace::herd::{self, Herd};
 use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceManifest};
@@ -16,6 +16,7 @@ use runi_model::interval::{Interval, IntervalUnit, Period};
 use runi_model::ir::{
     AlertEvent, DEFAULT_MEMORY, Pipeline, ResourceRequest as Needed, SinkNode, is_bucket,
 };
+use runi_model::location_pattern::LocationPattern;
 use runi_model::schedule::{Schedule, ScheduleTrigger};
 use runi_model::zone::Zone;
 use runi_sbom::{Artifact, ArtifactError};
@@ -66,6 +67,8 @@ pub(crate) struct DeployedScenario {
     pub herd: String,
     /// A hash of the scenario, excluding its schedule and source spans.
     digest: String,
+    /// The locations that it reads, after the environment's `outputs` setting is applied.
+    pub inputs: Vec<String>,
     pub outputs: Vec<SinkOutput>,
     /// See [`Pipeline::refreshed_paths`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -104,6 +107,12 @@ pub(crate) struct DeployedScenario {
 }
 
 impl DeployedScenario {
+    /// Whether it has `@schedule(after=inputs)`.
+    pub(crate) fn follows_inputs(&self) -> bool {
+        let schedule = self.schedule.as_ref();
+        schedule.is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
+    }
+
     /// The time zone of its days or months.
     pub(crate) fn zone(&self) -> Zone {
         self.interval_zone.unwrap_or_default()
@@ -148,8 +157,8 @@ pub(crate) struct FetchedCommit {
 }
 
 impl DeployedScenario {
-    /// The requirements of a job over these scenarios: all their secrets, and the resources of the
-    /// largest, without executors. `None` if there are no scenarios.
+    /// The requirements of a job over these scenarios: all their outputs and secrets, and the
+    /// resources of the largest, without executors. `None` if there are no scenarios.
     pub(crate) fn merged_for_job<'d>(
         scenarios: impl Iterator<Item = &'d Self> + Clone,
     ) -> Option<Self> {
@@ -160,10 +169,13 @@ impl DeployedScenario {
                 .memory
                 .unwrap_or(DEFAULT_MEMORY)
         })?;
+        let outputs = scenarios.clone().flat_map(|it| it.outputs.clone());
+        let outputs = outputs.collect();
         let secrets = scenarios
             .flat_map(|deployed| deployed.secrets.clone())
             .collect();
         Some(Self {
+            outputs,
             secrets,
             resources: largest.resources.map(|resources| Needed {
                 executors: None,
@@ -229,17 +241,18 @@ impl DeclaredState {
                 .iter()
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
         );
+        let outputs = manifest.environments.get(environment);
+        let outputs = outputs.and_then(|environment| environment.outputs.clone());
         let mut followed = followed(pipelines);
         let scenarios = pipelines.iter().enumerate().map(|(index, pipeline)| {
-            let after = graph
-                .upstream(index)
-                .iter()
-                .filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone()))
-                .collect();
+            let writers = graph.upstream(index).iter();
+            let writers: Vec<&Pipeline> = writers.filter_map(|at| pipelines.get(*at)).collect();
+            let after = writers.iter().map(|writer| writer.slug.clone()).collect();
             let deployed = DeployedScenario {
                 herd: pipeline.herd_in(artifact.name()),
                 digest: digest(pipeline, manifest.environments.get(environment)),
-                outputs: sink_outputs(pipeline, manifest.environments.get(environment)),
+                inputs: input_locations(pipeline, &writers, outputs.as_deref()),
+                outputs: sink_outputs(pipeline, outputs.as_deref()),
                 refreshed_paths: pipeline.refreshed_paths().map(str::to_owned).collect(),
                 after,
                 secrets: secrets(pipeline, &manifest, environment),
@@ -264,10 +277,7 @@ impl DeclaredState {
             artifact_version: artifact.version().map(str::to_owned),
             workspace: artifact.name().to_owned(),
             environment: environment.to_owned(),
-            outputs: manifest
-                .environments
-                .get(environment)
-                .and_then(|environment| environment.outputs.clone()),
+            outputs: outputs.clone(),
             scenarios: scenarios.collect(),
         };
         let catalog = Catalog::new(
@@ -298,6 +308,10 @@ impl DeclaredState {
 }
 
 impl Deployment {
+    pub(crate) fn id(&self) -> EnvironmentId {
+        EnvironmentId::new(&self.workspace, &self.environment)
+    }
+
     /// The herd with this name in the deployment's environment.
     pub(crate) fn herd(&self, name: &str) -> HerdId {
         HerdId::new(name, &self.environment)
@@ -702,21 +716,39 @@ impl FailureWebhooks {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SinkOutput {
     pub sink: String,
+    /// After the environment's `outputs` setting is applied.
     pub location: String,
+    /// The location that the scenario names.
+    pub declared: String,
     contract: String,
     version: String,
 }
 
-fn sink_outputs(pipeline: &Pipeline, environment: Option<&Environment>) -> Vec<SinkOutput> {
+/// With `outputs`, a source reads the environment's own copy of what its `writers` write.
+fn input_locations(
+    pipeline: &Pipeline,
+    writers: &[&Pipeline],
+    outputs: Option<&str>,
+) -> Vec<String> {
+    let written = writers.iter().flat_map(|writer| writer.outputs());
+    let written: Vec<_> = written.map(|path| LocationPattern::new(&path)).collect();
+
+    let sources = pipeline.sources().filter(|(_, source)| !source.previous);
+    let located = sources.map(|(_, source)| {
+        let read = LocationPattern::new(&source.location.path);
+        let outputs = outputs.filter(|_| written.iter().any(|it| it.overlaps(&read)));
+        source.location.redirected(&pipeline.environment, outputs)
+    });
+    located.collect()
+}
+
+fn sink_outputs(pipeline: &Pipeline, outputs: Option<&str>) -> Vec<SinkOutput> {
     let output = |sink: &SinkNode| {
         let contract = sink.contract.as_ref().map(|binding| &binding.contract);
         SinkOutput {
             sink: sink.name.clone(),
-            location: sink_location(
-                sink,
-                &pipeline.environment,
-                environment.and_then(|environment| environment.outputs.as_deref()),
-            ),
+            location: sink.location.redirected(&pipeline.environment, outputs),
+            declared: sink.location.path.clone(),
             contract: contract
                 .map(|contract| contract.name.clone())
                 .unwrap_or_default(),

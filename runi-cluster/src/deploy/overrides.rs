@@ -273,6 +273,11 @@ impl ArtifactStore {
 
         let (artifact, _directory) = self.open(&deployment.artifact).await?;
         let (environment, engine) = (deployment.environment.clone(), self.engine);
+        let archive = self.archive(&deployment.artifact)?.unwrap_or_default();
+        self.sandbox
+            .check_variables(&archive, &environment, &variables)
+            .await?;
+
         let compile = move || {
             let compiled = CompiledArtifact::of(&artifact, &environment, variables, &engine)
                 .map_err(compile_error_status)?;

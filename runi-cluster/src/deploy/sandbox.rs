@@ -55,11 +55,31 @@ impl Sandbox {
 
     /// Recompiles the workspace in an archive, and rejects it if the plans differ.
     pub(crate) async fn check_plans(&self, archive: &[u8]) -> Result<(), Status> {
+        self.compile(archive, Vec::new()).await
+    }
+
+    /// Rejects variables with which compiling the workspace exceeds the limits of a slice.
+    pub(crate) async fn check_variables(
+        &self,
+        archive: &[u8],
+        environment: &str,
+        variables: &[(String, String)],
+    ) -> Result<(), Status> {
+        let overrides = variables
+            .iter()
+            .map(|(name, value)| format!("--override={name}={value}"));
+        let options = overrides.chain([format!("--env={environment}")]);
+        self.compile(archive, options.collect()).await
+    }
+
+    async fn compile(&self, archive: &[u8], options: Vec<String>) -> Result<(), Status> {
         const FILE: &str = "artifact.tar";
 
         let inputs = self.input_directory()?;
         tokio::fs::write(inputs.path().join(FILE), archive).await?;
-        let arguments = ["cluster", "check-plans", FILE].map(str::to_owned);
-        self.run(inputs.path(), arguments.into()).await.map(drop)
+        let command = ["cluster", "check-plans", FILE].map(str::to_owned);
+        self.run(inputs.path(), [command.into(), options].concat())
+            .await
+            .map(drop)
     }
 }

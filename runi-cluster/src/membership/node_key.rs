@@ -4,7 +4,7 @@
 //! them protects the root key and all secrets, too.
 
 use crate::auth::encryption::{Recipients, decrypt_bytes, passphrase_identity};
-use crate::store::tls::NodePublicKey;
+use crate::store::tls::{NodePublicKey, generate_key};
 use age::pq;
 use age::secrecy::ExposeSecret;
 use base64::Engine as _;
@@ -159,8 +159,7 @@ impl NodeKey {
     }
 
     fn generate() -> io::Result<Self> {
-        let pair = rcgen::KeyPair::generate().map_err(io::Error::other)?;
-        let tls = Zeroizing::new(pair.serialize_pem());
+        let tls = Zeroizing::new(generate_key()?.serialize_pem());
         Ok(Self {
             public: NodePublicKey::of_private_key(&tls)?,
             tls,

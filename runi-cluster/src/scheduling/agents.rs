@@ -5,8 +5,10 @@ use super::executors::ExecutorLayout;
 use super::placement::{AgentNode, PlacementRequest, ResourceAmount};
 use crate::store::runs::agents_of;
 use runi_api::v1::{
-    Agent, Attempt, DistributedRuns, Order, RegisterRequest, Resources, Run, Start, order,
+    self as api, Agent, Attempt, DistributedRuns, Order, RegisterRequest, Resources, Run, Start,
+    order,
 };
+use runi_model::data_directory::{DataDirectory, DirectoryScope};
 use runi_model::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -19,11 +21,24 @@ const MAX_PENDING_ORDERS: usize = 1024;
 
 struct AgentConnection {
     offer: RegisterRequest,
+    directories: Vec<DataDirectory>,
     orders: mpsc::Sender<Result<Order, Status>>,
     /// The ids and attempt numbers of the runs that the agent is known to have.
     runs: BTreeSet<(String, u32)>,
     /// What was last sent on this connection about runs with executors.
     layout: Option<ExecutorLayout>,
+}
+
+fn data_directory(offered: &api::DataDirectory) -> DataDirectory {
+    DataDirectory {
+        scope: match offered.herd.as_str() {
+            "" if offered.is_per_herd => DirectoryScope::PerHerd,
+            "" => DirectoryScope::Shared,
+            herd => DirectoryScope::Herd(herd.to_owned()),
+        },
+        path: offered.path.clone().into(),
+        ids: offered.ids.iter().cloned().collect(),
+    }
 }
 
 #[derive(Default)]
@@ -50,6 +65,7 @@ impl AgentPool {
         lock(&self.connected).insert(
             offer.name.clone(),
             AgentConnection {
+                directories: offer.data.iter().map(data_directory).collect(),
                 offer,
                 orders,
                 runs,
@@ -60,14 +76,31 @@ impl AgentPool {
         receiver
     }
 
-    /// The id of an agent's data directory for a herd.
-    pub(crate) fn directory(&self, name: &str, herd: &str) -> Option<String> {
+    /// The data directories of an agent. Empty if it is not connected.
+    pub(crate) fn directories(&self, name: &str) -> Vec<DataDirectory> {
         let connected = lock(&self.connected);
-        let directories = &connected.get(name)?.offer.directories;
-        directories
-            .get(herd)
-            .or_else(|| directories.get("*"))
-            .cloned()
+        let agent = connected.get(name);
+        agent.map(|it| it.directories.clone()).unwrap_or_default()
+    }
+
+    /// The distinct lists of data directories that agents have, without their ids.
+    pub(crate) fn layouts(&self) -> Vec<Vec<DataDirectory>> {
+        let connected = lock(&self.connected);
+        let mut agents: Vec<&AgentConnection> = connected.values().collect();
+        // An agent that is trusted with only some herds must not decide where the others are.
+        agents.sort_by_key(|agent| !agent.offer.herds.iter().any(|herd| herd == "*"));
+
+        let mut layouts = Vec::new();
+        for agent in agents {
+            let directories = agent.directories.iter();
+            let layout =
+                directories.map(|it| DataDirectory::new(it.scope.clone(), it.path.clone()));
+            let layout: Vec<DataDirectory> = layout.collect();
+            if !layouts.contains(&layout) {
+                layouts.push(layout);
+            }
+        }
+        layouts
     }
 
     pub(crate) fn disconnect(&self, name: &str) {
@@ -211,9 +244,12 @@ impl AgentPool {
             herds: agent.offer.herds.clone(),
             is_strict: agent.offer.unenforced.is_empty(),
             is_drained: drained.contains(name),
-            is_full: full.contains(name),
+            problem: match full.contains(name) {
+                true => "its disk is full".to_owned(),
+                false => agent.offer.problem.clone(),
+            },
             is_reachable: !agent.offer.address.is_empty(),
-            directories: agent.offer.directories.clone().into_iter().collect(),
+            directories: agent.directories.clone(),
         };
         open.map(node).collect()
     }
@@ -234,6 +270,7 @@ impl AgentPool {
             herds: agent.offer.herds.clone(),
             taints: agent.offer.taints.clone(),
             drained: drained.contains(name),
+            problem: agent.offer.problem.clone(),
         };
 
         let connected = lock(&self.connected);

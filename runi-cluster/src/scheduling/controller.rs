@@ -2,7 +2,8 @@
 //! conditional on the run's revision, which fences off deposed leaders.
 
 use super::agents::AgentPool;
-use super::gc::collect_garbage;
+use super::fair_share::StartHistory;
+use super::gc::{RetentionPolicy, collect_garbage};
 use super::round::run_round;
 use super::run_manager::RunManager;
 use super::schedules::DeploymentCache;
@@ -40,6 +41,7 @@ pub(crate) struct Controller {
     pub artifacts: ArtifactStore,
     pub agents: Arc<AgentPool>,
     pub runs: RunManager,
+    pub retention: RetentionPolicy,
     pub rounds: Arc<RoundMetrics>,
     pub telemetry: Arc<Telemetry>,
 }
@@ -48,7 +50,8 @@ pub(crate) struct Controller {
 pub(crate) async fn run(controller: Controller) {
     let mut revisions = controller.barn.revisions();
     let mut known = Servers::default();
-    let (mut seen, mut is_due, mut last_gc) = (0, true, Instant::now());
+    let (mut seen, mut is_due, mut last_gc) = (0, true, (Instant::now(), 0));
+    let mut history = StartHistory::default();
     let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
 
     // Unlike a sleep, an interval is not reset by unrelated changes.
@@ -83,6 +86,7 @@ pub(crate) async fn run(controller: Controller) {
                     .timed(run_round(
                         &controller,
                         &mut deployments,
+                        &mut history,
                         leads_since.elapsed() < RECONNECT_GRACE,
                     ))
                     .await
@@ -91,9 +95,13 @@ pub(crate) async fn run(controller: Controller) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
 
-            if last_gc.elapsed() > GC_INTERVAL {
-                last_gc = Instant::now();
-                if let Err(error) = collect_garbage(&controller.barn).await {
+            // A run takes several revisions, so a busy cluster exceeds its retention only slightly.
+            let changes = revision.saturating_sub(last_gc.1);
+            if last_gc.0.elapsed() > GC_INTERVAL || changes > controller.retention.runs.get() as u64
+            {
+                let collected = collect_garbage(&controller.barn, &controller.retention).await;
+                last_gc = (Instant::now(), *controller.barn.revisions().borrow());
+                if let Err(error) = collected {
                     tracing::warn!(%error, "garbage collection failed");
                 }
             }

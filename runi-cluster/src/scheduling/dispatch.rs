@@ -5,14 +5,15 @@ use super::placement::runs_on;
 use super::runs::{add_event, change, decided_in, mark_lost};
 use crate::auth::audit::{only, record_for};
 use crate::auth::secrets::SecretError;
+use crate::deploy::deployment::Deployment;
 use crate::membership::registry::{NODES, NodeRecord};
-use crate::store::keys::HerdId;
+use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::runs::{RUNS, agents_of, put_run};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
 use runi_lang::workspace::herd::NetworkPolicy;
-use runi_telemetry::WorkSummary;
+use runi_telemetry::{EndCause, WorkSummary};
 use std::collections::BTreeMap;
 
 /// A placed run, with everything that its agent needs.
@@ -23,7 +24,6 @@ pub(crate) struct RunAssignment {
     pub round: String,
     /// The secret references, and whether each is generated if missing.
     pub secrets: BTreeMap<String, bool>,
-    pub outputs: String,
     pub network: NetworkPolicy,
     pub doubts: Vec<String>,
 }
@@ -39,7 +39,6 @@ pub(crate) async fn dispatch(
         revision,
         round,
         secrets,
-        outputs,
         network,
         doubts,
     } = assignment;
@@ -75,6 +74,9 @@ pub(crate) async fn dispatch(
     change(&mut run, State::Running, reason);
     run.key_generation = controller.vault.keyring()?.current.number;
     decided_in(&mut run, &round);
+    if let Some(lost) = lost_agent(controller, &run) {
+        run.reason += &format!("; the lost agent `{lost}` may still hold the locks on its outputs");
+    }
     let mut transaction = put_run(transaction.require(RUNS.key(&run.id), revision), &run);
 
     if !secrets.is_empty() {
@@ -100,10 +102,19 @@ pub(crate) async fn dispatch(
         job,
         directories,
         doubts,
-        ..start_order(controller, &run, network, outputs)?
+        ..start_order(controller, &run, &agent, network)?
     };
 
     send_order(controller, run, order).await
+}
+
+/// The agent of an earlier attempt that is still missing. It may be frozen, and not dead.
+fn lost_agent(controller: &Controller, run: &Run) -> Option<String> {
+    let lost = run.usage.iter().rfind(|usage| {
+        usage.cause == EndCause::Lost.as_str()
+            && controller.agents.missing_since(&usage.agent).is_some()
+    })?;
+    Some(lost.agent.clone())
 }
 
 /// A transaction that fails if a node of the run changes. `None` if one is drained or was removed.
@@ -129,8 +140,8 @@ fn require_nodes(barn: &Barn, run: &Run) -> Result<Option<Transaction>, BarnErro
 pub(super) fn start_order(
     controller: &Controller,
     run: &Run,
+    agent: &str,
     network: NetworkPolicy,
-    outputs: String,
 ) -> Result<api::Start, BarnError> {
     let (network, hosts) = match network {
         NetworkPolicy::Nothing => (false, Vec::new()),
@@ -145,16 +156,41 @@ pub(super) fn start_order(
         keyring.executor_token(run)
     };
 
+    let datasets = controller.runs.datasets.index()?;
+    let deployments = &datasets.sources.deployments;
+    let deployment = deployments.get(&EnvironmentId::new(&run.workspace, &run.environment));
+    let used = deployment.and_then(|deployment| known_locations(deployment, run));
+    let directories = controller.agents.directories(agent);
+
     Ok(api::Start {
         run: Some(run.clone()),
+        foreign_datasets: datasets.foreign_to(&HerdId::of(run), used, &directories),
         network,
         hosts,
-        outputs,
+        outputs: deployment
+            .and_then(|it| it.outputs.clone())
+            .unwrap_or_default(),
         key: keyring.file_key(&HerdId::of(run)).to_vec().into(),
         token: controller.auth.signer.token(run, &issuer)?,
         executor_token,
         ..api::Start::default()
     })
+}
+
+/// The locations that a run reads and writes. `None` if they can differ from the deployed ones.
+fn known_locations<'d>(deployment: &'d Deployment, run: &Run) -> Option<Vec<&'d str>> {
+    if !run.overrides.is_empty() || run.artifact != deployment.artifact {
+        return None;
+    }
+
+    let deployed = deployment.scenarios.get(&run.scenario)?;
+    let outputs = deployed.outputs.iter().map(|output| &output.location);
+    Some(
+        outputs
+            .chain(&deployed.inputs)
+            .map(String::as_str)
+            .collect(),
+    )
 }
 
 fn audit_secret_access<'s>(

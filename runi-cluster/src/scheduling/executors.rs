@@ -10,7 +10,6 @@ use super::round::is_lost;
 use super::runs::add_event;
 use crate::auth::audit::{only, record_for};
 use crate::auth::herds::find_herd;
-use crate::deploy::deployment::deployment_key;
 use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, agents_of, put_run, reserved};
 use crate::store::{BarnError, Transaction};
@@ -64,7 +63,7 @@ pub(crate) fn send_orders(controller: &Controller, queue: &[(Run, u64)]) -> Resu
         let mut runs = Vec::new();
         for run in &distributed {
             if agents_of(run).contains(&agent) {
-                runs.push(executor_order(controller, run)?);
+                runs.push(executor_order(controller, run, &agent)?);
             }
         }
 
@@ -75,18 +74,10 @@ pub(crate) fn send_orders(controller: &Controller, queue: &[(Run, u64)]) -> Resu
     Ok(())
 }
 
-fn executor_order(controller: &Controller, run: &Run) -> Result<Start, BarnError> {
+fn executor_order(controller: &Controller, run: &Run, agent: &str) -> Result<Start, BarnError> {
     let herd = find_herd(&controller.barn, &HerdId::of(run))?;
     let network = herd.map(|herd| herd.isolation.network);
-    let deployment = deployment_key(&run.workspace, &run.environment).value(&controller.barn)?;
-    let outputs = deployment.and_then(|deployment| deployment.outputs);
-
-    start_order(
-        controller,
-        run,
-        network.unwrap_or_default(),
-        outputs.unwrap_or_default(),
-    )
+    start_order(controller, run, agent, network.unwrap_or_default())
 }
 
 /// Moves executors whose agent is lost or has given up to other nodes. If none has capacity, the run

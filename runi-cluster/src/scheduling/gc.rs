@@ -1,8 +1,10 @@
-//! Garbage collection of old runs, releases and artifacts. The audit log is kept, and records with
-//! a fixed lifetime use leases instead.
+//! Garbage collection of old runs, logs, releases and artifacts, and archiving of the audit log.
+//! Records with a fixed lifetime use leases instead.
 
 use super::decisions;
+use super::schedules::unprocessed_runs;
 use super::usage::unused_totals;
+use crate::auth::audit_archive::AuditArchive;
 use crate::catalog::{cost, metadata};
 use crate::deploy::artifacts::{ARTIFACTS, BLOBS, StoredArtifact};
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, RELEASES};
@@ -14,10 +16,21 @@ use crate::store::{Barn, BarnError, Transaction};
 use crate::util::DAY;
 use runi_api::v1::Run;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 use std::time::SystemTime;
 
-/// How many runs are retained, including their logs.
-pub(crate) const KEPT_RUNS: usize = 10_000;
+/// How much history the cluster keeps. These are counts and not ages, so that a wrong clock cannot
+/// delete anything.
+#[derive(Debug, Clone)]
+pub struct RetentionPolicy {
+    /// The number of runs, besides the last ones of each scenario.
+    pub runs: NonZeroUsize,
+    /// The number of these runs that keep their logs.
+    pub logs: usize,
+    /// Without an archive, the audit log is kept forever.
+    pub audit: Option<AuditArchive>,
+}
+
 /// The additional runs retained per deployed scenario, so that busy schedules do not evict the
 /// history of others.
 const KEPT_RUNS_PER_SCENARIO: usize = 10;
@@ -28,33 +41,57 @@ pub(crate) const KEPT_RELEASES: usize = 100;
 const BATCH: usize = 500;
 
 /// Decides which runs are retained. It must visit runs newest first.
-#[derive(Default)]
-struct RunRetention {
+struct RunRetention<'p> {
+    policy: &'p RetentionPolicy,
     seen: usize,
     /// The remaining retention quota of each deployed scenario.
     left: BTreeMap<ScenarioPath, usize>,
-    /// The runs whose results a waiting run still needs.
+    /// The runs whose results a waiting run or a schedule still needs.
     awaited: BTreeSet<String>,
 }
 
-impl RunRetention {
-    fn keeps(&mut self, run: &Run) -> bool {
+/// What is retained of a run.
+#[derive(PartialEq)]
+enum Retained {
+    Everything,
+    Record,
+    Nothing,
+}
+
+impl RunRetention<'_> {
+    fn retains(&mut self, run: &Run) -> Retained {
         self.seen += 1;
         let left = self.left.get_mut(&ScenarioPath::of(run));
         let is_recent = left
             .filter(|left| **left > 0)
             .map(|left| *left -= 1)
             .is_some();
-        is_recent || self.seen <= KEPT_RUNS || !has_ended(run) || self.awaited.contains(&run.id)
+
+        let (runs, logs) = (self.policy.runs.get(), self.policy.logs);
+        if is_recent || !has_ended(run) || self.seen <= runs.min(logs) {
+            Retained::Everything
+        } else if self.seen <= runs || self.awaited.contains(&run.id) {
+            Retained::Record
+        } else {
+            Retained::Nothing
+        }
     }
 }
 
-pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
+pub(crate) async fn collect_garbage(
+    barn: &Barn,
+    policy: &RetentionPolicy,
+) -> Result<(), BarnError> {
     let now = SystemTime::now();
     let mut unused: Vec<String> = Vec::new();
 
     let runs = RUNS.rows_before(barn, "", usize::MAX)?;
-    let mut history = RunRetention::default();
+    let mut history = RunRetention {
+        policy,
+        seen: 0,
+        left: BTreeMap::new(),
+        awaited: BTreeSet::new(),
+    };
     let mut rounds: BTreeSet<String> = BTreeSet::new();
     for Deployment {
         workspace,
@@ -75,16 +112,17 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             .into_iter()
             .flat_map(|(run, _)| run.after),
     );
+    history.awaited.extend(unprocessed_runs(barn)?);
 
     for run in runs.iter().map(TableRow::decode) {
         let run: Run = run?;
-        if !history.keeps(&run) {
-            unused.extend(
-                log_table(&run.id)
-                    .rows(barn)?
-                    .into_iter()
-                    .map(|entry| entry.key),
-            );
+        let retained = history.retains(&run);
+        if retained != Retained::Everything {
+            let chunks = log_table(&run.id).rows(barn)?;
+            unused.extend(chunks.into_iter().map(|entry| entry.key));
+        }
+
+        if retained == Retained::Nothing {
             unused.push(RUNS.key(&run.id).into());
         } else {
             rounds.extend(run.events.into_iter().map(|event| event.round));
@@ -112,7 +150,11 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
     if !unused.is_empty() {
         tracing::debug!(keys = unused.len(), "garbage collection finished");
     }
-    Ok(())
+
+    match &policy.audit {
+        Some(archive) => archive.move_old_records(barn).await,
+        None => Ok(()),
+    }
 }
 
 /// The keys of old releases, and of the artifacts that nothing refers to.
@@ -172,6 +214,8 @@ mod tests {
     use super::*;
     use runi_api::v1::run::State;
 
+    const KEPT_RUNS: usize = 100;
+
     #[test]
     fn a_busy_scenario_does_not_erase_the_last_runs_of_others() {
         let run = |scenario: &str| Run {
@@ -183,13 +227,21 @@ mod tests {
         let left = ["busy", "nightly"]
             .map(|name| (ScenarioPath::new("", "", "", name), KEPT_RUNS_PER_SCENARIO))
             .into();
+        let policy = RetentionPolicy {
+            runs: NonZeroUsize::new(KEPT_RUNS).unwrap(),
+            logs: 0,
+            audit: None,
+        };
         let mut history = RunRetention {
+            policy: &policy,
             seen: 0,
             left,
             awaited: ["awaited".to_owned()].into(),
         };
         let mut kept = |scenario: &str, count: usize| {
-            (0..count).filter(|_| history.keeps(&run(scenario))).count()
+            (0..count)
+                .filter(|_| history.retains(&run(scenario)) != Retained::Nothing)
+                .count()
         };
 
         assert_eq!(

@@ -3,6 +3,7 @@
 //! Requests and outputs may contain personal data, so both are encrypted. The request is deleted
 //! when the run ends, and the output an hour later.
 
+use super::placement::working_directory_id;
 use super::run_manager::RunManager;
 use crate::auth::audit::{only, record_as};
 use crate::auth::keyring::SecretLabel;
@@ -136,18 +137,15 @@ impl RunManager {
         run: &Run,
     ) -> Result<Transaction, BarnError> {
         let writes = matches!(run.job(), Job::NoJob | Job::Replay);
-        let Some(id) = self
-            .agents
-            .directory(&run.agent, &run.herd)
-            .filter(|_| writes)
-        else {
+        let directories = self.agents.directories(&run.agent);
+        let Some(id) = working_directory_id(&run.herd, &directories).filter(|_| writes) else {
             return Ok(transaction);
         };
 
         let key = DIRECTORIES
             .under(&HerdPath::of(run))
             .under(&run.scenario)
-            .key(&id);
+            .key(id);
         if key.row(&self.barn)?.is_some() {
             return Ok(transaction);
         }
@@ -155,7 +153,7 @@ impl RunManager {
             &key,
             &UsedDirectory {
                 scenario: run.scenario.clone(),
-                id,
+                id: id.to_owned(),
                 agent: run.agent.clone(),
             },
         ))

@@ -1,12 +1,13 @@
 //! One scheduling round: recovers runs from lost agents, then admits, places and dispatches the
-//! waiting runs in priority order.
+//! waiting runs in fair-share order.
 
 use super::controller::Controller;
 use super::decisions::RoundRecorder;
 use super::dispatch::{RunAssignment, dispatch};
 use super::erasures::{self, ErasureHolds};
+use super::fair_share::{FairQueue, StartHistory};
 use super::placement::{
-    AgentNode, ClusterLoad, Placement, PlacementRequest, WaitReason, outcome, prioritized, rank,
+    AgentNode, ClusterLoad, Placement, PlacementRequest, ResourceAmount, WaitReason, outcome, rank,
 };
 use super::runs::{add_event, change, decided_in, mark_lost};
 use super::schedules::DeploymentCache;
@@ -14,15 +15,18 @@ use super::streams::{self, StreamSupervision};
 use super::{backfill, executors, jobs};
 use crate::auth::herds::find_herds;
 use crate::catalog::budgets::{self, budgets};
+use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
+use crate::deploy::storage::{HerdStorage, STORAGE};
 use crate::store::keys::{EnvironmentId, HerdId, ScenarioId};
 use crate::store::runs::{RUNS, active_runs};
-use crate::store::{Barn, BarnError};
+use crate::store::{Barn, BarnError, Transaction};
 use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
 use runi_api::v1::{Budget, Run};
 use runi_lang::workspace::herd::Herd;
+use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +40,7 @@ const MAX_CONCURRENT_WRITES: usize = 256;
 pub(crate) async fn run_round(
     controller: &Controller,
     cache: &mut DeploymentCache,
+    history: &mut StartHistory,
     is_new_leader: bool,
 ) -> Result<(), BarnError> {
     streams::start_due_runs(&controller.barn, cache).await?;
@@ -48,13 +53,28 @@ pub(crate) async fn run_round(
 
     let mut round = SchedulingRound::new(controller, cache, &queue, is_new_leader)?;
     round.replace_lost_executors(&queue).await?;
-    for (run, revision) in prioritized(queue) {
+
+    let mut waiting = Vec::new();
+    for (run, revision) in queue {
         if let Some(reason) = round.streams.stops.get(&run.id) {
             controller.runs.stop_stream(run, revision, reason).await?;
         } else if run.state() == State::Running {
             recover_if_lost(controller, run, revision).await?;
         } else if run.state() == State::Waiting {
-            round.schedule(run, revision).await?;
+            waiting.push((run, revision));
+        }
+    }
+
+    let capacities = round.nodes.iter().map(|node| node.capacity);
+    let total = capacities.fold(ResourceAmount::default(), ResourceAmount::plus);
+    let mut waiting = FairQueue::new(waiting);
+    while let Some((run, revision)) =
+        waiting.pop(history, |herd| round.load.dominant_share(herd, total))
+    {
+        let (herd, assigned) = (HerdId::of(&run), round.assignments.len());
+        round.schedule(run, revision).await?;
+        if round.assignments.len() > assigned {
+            history.record(herd);
         }
     }
 
@@ -102,6 +122,7 @@ struct SchedulingRound<'c> {
     herds: BTreeMap<HerdId, Herd>,
     budgets: BTreeMap<HerdId, Budget>,
     nodes: Arc<[AgentNode]>,
+    datasets: Arc<DatasetIndex>,
     holds: ErasureHolds,
     streams: StreamSupervision,
     /// The artifact of each scenario's newest queued run.
@@ -118,8 +139,10 @@ struct SchedulingRound<'c> {
     /// Every admitted request, for the autoscaler.
     admitted: Vec<PlacementRequest>,
     assignments: Vec<RunAssignment>,
-    /// Runs that wait for a different reason than before, with their revisions.
-    still_waiting: Vec<(Run, u64)>,
+    /// The storage of the herds that pin a new directory.
+    pinned: BTreeMap<HerdId, HerdStorage>,
+    /// Runs that wait for a different reason than before, or have given up, with their revisions.
+    unplaced: Vec<(Run, u64)>,
 }
 
 impl<'c> SchedulingRound<'c> {
@@ -164,6 +187,8 @@ impl<'c> SchedulingRound<'c> {
             herds,
             budgets,
             nodes: nodes.into(),
+            datasets: controller.runs.datasets.index()?,
+            pinned: BTreeMap::new(),
             holds,
             streams,
             newest_artifacts,
@@ -174,7 +199,7 @@ impl<'c> SchedulingRound<'c> {
             first_waiting: BTreeMap::new(),
             admitted: Vec::new(),
             assignments: Vec::new(),
-            still_waiting: Vec::new(),
+            unplaced: Vec::new(),
         })
     }
 
@@ -212,7 +237,7 @@ impl<'c> SchedulingRound<'c> {
                 if run.reason != reason {
                     run.reason.clone_from(&reason);
                     add_event(&mut run, reason);
-                    self.still_waiting.push((run, revision));
+                    self.unplaced.push((run, revision));
                 }
                 Ok(())
             }
@@ -308,17 +333,49 @@ impl<'c> SchedulingRound<'c> {
             erasures::fit(barn, &mut run, deployment, herd, &nodes)?;
         }
 
-        let request = PlacementRequest::for_run(&run);
+        let storage = self.storage_of(HerdId::of(&run));
+        let request = PlacementRequest {
+            storage: self.datasets.required_storage(&storage, deployed),
+            ..PlacementRequest::for_run(&run)
+        };
         self.admitted.push(request.clone());
         match self.load.place(&request, &nodes) {
             Ok(placement) => {
                 self.record.add(request);
+                if !run.job().is_for_herd() {
+                    self.pin(storage, deployed, placement.agent);
+                }
                 self.assign(run, revision, &placement, deployment, deployed)?;
             }
-            Err(WaitReason::ForNodes(_)) if self.is_new_leader => {}
+            Err(WaitReason::ForNodes(_) | WaitReason::Exhausted) if self.is_new_leader => {}
+            Err(WaitReason::Exhausted) => {
+                let reasons: BTreeSet<&String> = run.start_failures.values().collect();
+                let reason = reasons.into_iter().cloned().collect::<Vec<_>>().join("; ");
+                change(&mut run, State::Failed, reason);
+                self.unplaced.push((run, revision));
+            }
             Err(wait) => self.wait_for_capacity(run, revision, request, wait),
         }
         Ok(())
+    }
+
+    fn storage_of(&self, herd: HerdId) -> HerdStorage {
+        let stored = self.datasets.sources.storage.get(&herd).map(|(it, _)| it);
+        let known = self.pinned.get(&herd).or(stored).cloned();
+        known.unwrap_or_else(|| HerdStorage::new(herd))
+    }
+
+    /// Pins the directories to which a scenario writes on this agent.
+    fn pin(&mut self, mut storage: HerdStorage, deployed: &DeployedScenario, agent: &AgentNode) {
+        let mut has_changed = false;
+        for output in &deployed.outputs {
+            let location = LocationPattern::new(&output.location);
+            has_changed |= storage.pin(&location, &agent.name, &agent.directories);
+        }
+
+        if has_changed {
+            self.pinned.insert(storage.herd.clone(), storage);
+        }
     }
 
     fn wait_for_capacity(
@@ -349,7 +406,7 @@ impl<'c> SchedulingRound<'c> {
         add_event(&mut run, decision);
         self.record.add(request);
         decided_in(&mut run, &self.record.id);
-        self.still_waiting.push((run, revision));
+        self.unplaced.push((run, revision));
     }
 
     fn assign(
@@ -386,7 +443,6 @@ impl<'c> SchedulingRound<'c> {
             revision,
             round: self.record.id.clone(),
             secrets: deployed.secrets.clone(),
-            outputs: deployment.outputs.clone().unwrap_or_default(),
             network: herd
                 .map(|herd| herd.isolation.network.clone())
                 .unwrap_or_default(),
@@ -402,6 +458,18 @@ impl<'c> SchedulingRound<'c> {
         controller.agents.set_ready(self.admitted);
         self.record.store(&controller.barn, &self.nodes).await?;
 
+        let mut pins = Transaction::default();
+        for (herd, storage) in &self.pinned {
+            let stored = self.datasets.sources.storage.get(herd);
+            let key = STORAGE.key(herd);
+            pins = pins
+                .require(&key, stored.map_or(0, |(_, revision)| *revision))
+                .try_put(&key, storage)?;
+        }
+        if !pins.is_empty() && !controller.barn.commit(pins).await?.committed {
+            return Ok(());
+        }
+
         // Wait for every dispatch even if one fails: some runs are already stored as running.
         let policy = controller.artifacts.run_policy()?;
         let dispatched: Vec<_> = stream::iter(self.assignments)
@@ -411,7 +479,7 @@ impl<'c> SchedulingRound<'c> {
             .await;
         dispatched.into_iter().collect::<Result<(), _>>()?;
 
-        stream::iter(self.still_waiting)
+        stream::iter(self.unplaced)
             .map(|(run, revision)| async move {
                 let saved = controller.runs.save(&run, revision).await;
                 saved.map(drop)

@@ -1,6 +1,7 @@
 //! Commits state changes of runs together with everything that follows from them.
 
 use super::agents::AgentPool;
+use super::datasets::DatasetRegistry;
 use crate::auth::vault::Vault;
 use crate::catalog::cache::CatalogCache;
 use crate::deploy::drift;
@@ -19,6 +20,7 @@ pub(crate) struct RunManager {
     pub vault: Arc<Vault>,
     pub agents: Arc<AgentPool>,
     pub catalogs: CatalogCache,
+    pub datasets: Arc<DatasetRegistry>,
     pub telemetry: Arc<Telemetry>,
 }
 

@@ -3,8 +3,8 @@
 //! ```text
 //! waiting → running → succeeded | failed | cancelled
 //!    ↑         │
-//!    └─────────┘ its agent is lost
-//! waiting → skipped | cancelled
+//!    └─────────┘ its agent is lost, or cannot start it
+//! waiting → skipped | cancelled | failed
 //! ```
 
 use super::usage::end_attempt;
@@ -172,4 +172,19 @@ pub(crate) fn mark_lost(run: &mut Run, why: &str) {
         ),
         true => change(run, State::Waiting, format!("{why}; retrying")),
     }
+}
+
+/// Requeues a run that its agent could not start, so that another agent can try.
+pub(crate) fn mark_not_started(run: &mut Run, reason: &str) {
+    if !run.cancelled_by.is_empty() || run.attempt >= MAX_ATTEMPTS {
+        return change(run, State::Failed, reason);
+    }
+
+    let agent = run.agent.clone();
+    change(
+        run,
+        State::Waiting,
+        format!("`{agent}` could not start it: {reason}"),
+    );
+    run.start_failures.insert(agent, reason.to_owned());
 }

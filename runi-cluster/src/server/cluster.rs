@@ -13,6 +13,8 @@ use crate::membership::registry::NodeRegistry;
 use crate::scheduling::agents::AgentPool;
 use crate::scheduling::autoscaler::{self, AutoscalerConfig, Fleet};
 use crate::scheduling::controller::{self, Controller, RoundMetrics};
+use crate::scheduling::datasets::DatasetRegistry;
+use crate::scheduling::gc::RetentionPolicy;
 use crate::scheduling::run_manager::RunManager;
 use crate::scheduling::schedules;
 use crate::store::Barn;
@@ -39,6 +41,7 @@ pub(crate) struct Cluster {
     pub catalogs: CatalogCache,
     pub agents: Arc<AgentPool>,
     pub runs: RunManager,
+    pub retention: RetentionPolicy,
     pub rounds: Arc<RoundMetrics>,
     pub telemetry: Arc<Telemetry>,
     /// The lowercase host names that the dashboard accepts.
@@ -91,6 +94,7 @@ impl Cluster {
             vault: Arc::clone(&vault),
             agents: Arc::clone(&agents),
             catalogs: catalogs.clone(),
+            datasets: Arc::new(DatasetRegistry::new(barn.clone(), Arc::clone(&agents))),
             telemetry: Arc::clone(&options.telemetry),
         };
 
@@ -110,6 +114,7 @@ impl Cluster {
             catalogs,
             agents,
             runs,
+            retention: options.retention.clone(),
             rounds: Arc::default(),
             telemetry: Arc::clone(&options.telemetry),
             hosts: dashboard::hosts(address, &other_hosts),
@@ -130,6 +135,7 @@ impl Cluster {
             artifacts: self.artifacts.clone(),
             agents: Arc::clone(&self.agents),
             runs: self.runs.clone(),
+            retention: self.retention.clone(),
             rounds: Arc::clone(&self.rounds),
             telemetry: Arc::clone(&self.telemetry),
         }));

@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use crate::auth::herds::{Grant, HERDS};
 use crate::auth::rbac::AccessSnapshot;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, FetchedCommit, release_table};
-use crate::scheduling::gc::{KEPT_RELEASES, KEPT_RUNS};
+use crate::scheduling::gc::KEPT_RELEASES;
 use crate::store::BarnError;
 use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, has_ended};
@@ -158,7 +158,16 @@ pub(crate) async fn gather_evidence(
         exhibits.extend(release_exhibits(&cluster, &query, &deployments)?);
         exhibits.push(quality_exhibit(&cluster, &query)?);
         exhibits.extend(personal);
-        exhibits.extend(audit(&report.records));
+        for mut exhibit in audit(&report.records) {
+            if report.archived > 0 {
+                let gap = format!(
+                    "The first {} audit records are only in the archive.",
+                    report.archived
+                );
+                exhibit.gaps.push(gap);
+            }
+            exhibits.push(exhibit);
+        }
         Ok(Evidence {
             exhibits,
             collected: now(),
@@ -359,15 +368,16 @@ fn quality_exhibit(cluster: &Cluster, query: &EvidenceQuery) -> Result<Exhibit, 
 
     let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
     let entries = RUNS.rows(&cluster.barn)?;
+    let kept = cluster.retention.runs.get();
     let mut without_record = 0;
     for (number, run) in entries.iter().map(TableRow::decode).enumerate() {
         let run = run?;
         let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());
-        if let Some(ended) =
-            ended.filter(|ended| number + KEPT_RUNS == entries.len() && *ended > query.period.start)
-        {
+        if let Some(ended) = ended.filter(|ended| {
+            number.saturating_add(kept) == entries.len() && *ended > query.period.start
+        }) {
             quality.gaps.push(format!(
-                "The cluster keeps {KEPT_RUNS} runs, so those before {} are missing.",
+                "The cluster keeps {kept} runs, so those before {} are missing.",
                 time(ended)
             ));
         }

@@ -30,6 +30,7 @@ use crate::membership::local_node::{
 use crate::membership::node_key::{KeyProtection, NodeKey};
 use crate::membership::registry::{NEXT_RAFT_ID, NODES, NodeRecord};
 use crate::scheduling::autoscaler::AutoscalerConfig;
+use crate::scheduling::gc::RetentionPolicy;
 use crate::scheduling::schedules;
 use crate::store::tls::NodeIdentity;
 use crate::store::{Barn, BarnError, Transaction};
@@ -68,6 +69,8 @@ pub struct ServerOptions {
     /// The `https://` URL of a proxy or load balancer, for the credentials of users.
     pub public_url: Option<String>,
     pub backups: Option<BackupSchedule>,
+    /// Applies while this server is the leader.
+    pub retention: RetentionPolicy,
     /// The OIDC issuer URL for workload identity tokens. Defaults to the address of the bootstrap
     /// node.
     pub issuer: Option<String>,

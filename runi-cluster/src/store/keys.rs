@@ -7,6 +7,7 @@
 //! | `annotations/DATASET` | user annotations |
 //! | `artifacts/DIGEST` | the location of an artifact's archive |
 //! | `audit/NUMBER` | an audit record |
+//! | `audit-archived` | the number and the hash of the last archived audit record |
 //! | `blobs/HASH/PART` | an archive chunk |
 //! | `contracts/DATASET/ID` | a version of a dataset's contract |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
@@ -28,6 +29,7 @@
 //! | `join_tokens/HASH` | the scope of a join token; has a lease |
 //! | `nodes/NAME` | a node |
 //! | `next-raft-id` | the id of the next server |
+//! | `notified/WORKSPACE/ENVIRONMENT/RUN` | empty; a finished upstream run of another deployment that the schedules have not processed |
 //! | `overrides/WORKSPACE/ENVIRONMENT` | overrides of variables and limits |
 //! | `paused/WORKSPACE/ENVIRONMENT/SCENARIO` | who paused a continuous stream |
 //! | `policies/ENVIRONMENT` | the artifacts that an environment accepts |
@@ -44,6 +46,7 @@
 //! | `schedules/WORKSPACE/ENVIRONMENT/SCENARIO` | what is due, and whether it is paused |
 //! | `secrets/ENVIRONMENT/HERD/NAME/VERSION` | an encrypted version of a secret |
 //! | `spent/MONTH/ENVIRONMENT/HERD/DAY/PART` | a shard of a herd's daily usage, for its budget |
+//! | `storage/ENVIRONMENT/HERD` | the data directories that hold a herd's datasets |
 //! | `tokens/HASH` | a token's account and scope; has a lease |
 //! | `totals/WORKSPACE/ENVIRONMENT/SCENARIO/HERD` | the metrics of a scenario |
 //! | `uncredited/WORKSPACE/ENVIRONMENT/HERD/SCENARIO/RUN` | a run that ended before its catalog was built |

@@ -293,9 +293,16 @@ fn with_retries(
 ) -> RunStatus {
     let mut failures = 0;
     let mut lock_backoff = LOCK_RETRY.backoff();
+    let mut waiting_since: Option<Instant> = None;
 
     loop {
-        let outcome = match planning_error.take() {
+        // The holder of a lock may never release it.
+        let lock_timeout = pipeline.timeout.filter(|after| {
+            waiting_since.is_some_and(|since| since.elapsed() >= Duration::from_millis(after.ms))
+        });
+        let error = lock_timeout.map(|after| EngineError::TimedOut { after });
+
+        let outcome = match planning_error.take().or(error) {
             Some(error) => failed_attempt(pipeline, error, options, report),
             None => attempt(pipeline, speculative.take(), options, report),
         };
@@ -305,8 +312,10 @@ fn with_retries(
             Some(EngineError::Storage(StorageError::Busy { .. }))
         );
         let retry_in = if options.waits && is_locked {
+            waiting_since.get_or_insert_with(Instant::now);
             Some(lock_backoff.next_delay())
         } else {
+            waiting_since = None;
             failures += 1;
             retry_delay(pipeline, &outcome, failures - 1)
         };

@@ -1,7 +1,6 @@
 //! Redirects all outputs of an environment, so that development can run alongside production.
 
 use runi_model::ir::{DataLocation, StorageFormat, path_in_location};
-use runi_state as state;
 use serde::{Deserialize, Serialize};
 
 /// A location for the outputs of an environment.
@@ -22,14 +21,7 @@ impl OutputRedirect {
         if location.plugin_connector().is_some() {
             return DataLocation::new(path_in_location(&self.path, path), StorageFormat::Arrow);
         }
-        let path = match (location.format.connection(), path.rsplit_once('/')) {
-            (Some(_), Some((database, table))) => {
-                format!("{database}/{}_{table}", self.environment)
-            }
-            // The state of the workspace, such as quarantines.
-            _ if std::path::Path::new(path).starts_with(state::DIRECTORY) => path.clone(),
-            _ => path_in_location(&self.path, path),
-        };
+        let path = location.redirected(&self.environment, Some(&self.path));
         DataLocation {
             path,
             ..location.clone()

@@ -196,8 +196,6 @@ pub struct ScenarioFacts {
     pub(crate) denies_inference: bool,
     /// `None` unless it has a herd and needs a mask key.
     pub(crate) herd_key: Option<HerdKey>,
-    /// Whether it has `@schedule(after=inputs)`.
-    pub(crate) runs_after_inputs: bool,
     /// Its other tags, such as `@nightly`.
     pub labels: Vec<String>,
     /// `@module(layer=)`.

@@ -27,7 +27,6 @@ use runi_model::ir::{
     SourceOrigin, StorageFormat,
 };
 use runi_model::name::slug;
-use runi_model::schedule::ScheduleTrigger;
 use runi_model::sql::{ColumnRef, Dependence, SqlBindings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -109,10 +108,6 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let facts = ScenarioFacts {
             slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
-            runs_after_inputs: scenario
-                .schedule
-                .as_ref()
-                .is_some_and(|schedule| schedule.value.trigger == ScheduleTrigger::Inputs),
             labels: scenario.labels.iter().map(text).collect(),
             layer: scenario.module.layer.as_ref().map(text),
             domain: scenario.module.domain.as_ref().map(text),

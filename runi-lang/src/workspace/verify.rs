@@ -14,7 +14,6 @@ use crate::check::{
 };
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
-use runi_model::diagnostics::cluster::no_writer;
 use runi_model::diagnostics::{nearest, workspace as problems};
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents, trim_path};
 use runi_model::graph::ScenarioGraph;
@@ -169,7 +168,7 @@ impl Workspace {
     }
 }
 
-/// Reports scenarios that wait for each other, or for a writer that does not exist.
+/// Reports scenarios that wait for each other.
 fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
     let graph = ScenarioGraph::new(
         scenarios
@@ -179,15 +178,6 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
     let span = |(path, facts): &(&str, &ScenarioFacts)| {
         DiagnosticSpan::item(*path, format!("Scenario/{}", facts.name))
     };
-
-    // A scenario with errors may be the writer.
-    if scenarios.iter().all(|(_, facts)| facts.is_valid) {
-        let alone = scenarios
-            .iter()
-            .enumerate()
-            .filter(|(at, (_, facts))| facts.runs_after_inputs && graph.upstream(*at).is_empty());
-        found.extend(alone.map(|(_, scenario)| no_writer(span(scenario), &scenario.1.slug)));
-    }
 
     for cycle in graph.cycles() {
         let members: Vec<&(&str, &ScenarioFacts)> = cycle

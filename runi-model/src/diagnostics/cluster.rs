@@ -12,9 +12,7 @@ codes! {
     /// A cron pattern that never matches, such as February 30.
     NEVER_DUE = "E1311", "never-due", Error;
     UNKNOWN_ZONE = "E1312", "unknown-zone", Error;
-    /// `after=inputs` on a scenario without an upstream scenario.
-    NO_WRITER = "E1313", "no-writer", Error;
-    // The number 1340 is retired, and must not be reused.
+    // The numbers 1313 and 1340 are retired, and must not be reused.
 }
 
 #[must_use]
@@ -60,15 +58,4 @@ pub fn unknown_zone(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagn
             "use an IANA time zone name, such as `Europe/Paris` or `UTC`",
         ),
     }
-}
-
-#[must_use]
-pub fn no_writer(span: DiagnosticSpan, scenario: &str) -> Diagnostic {
-    Diagnostic::new(
-        &NO_WRITER,
-        span,
-        format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"),
-    )
-    .with_note("a cluster only notices what the scenarios of the same workspace publish")
-    .with_help("poll for new data instead, for example with `@schedule(\"*/15 * * * *\")`")
 }

@@ -19,6 +19,22 @@ pub struct DataLocation {
     pub shape: Box<FileOptions>,
 }
 
+impl DataLocation {
+    /// The path in an environment whose `outputs` setting, if any, redirects it. Database schemas and
+    /// topics get the name of the environment as a prefix instead.
+    #[must_use]
+    pub fn redirected(&self, environment: &str, outputs: Option<&str>) -> String {
+        let path = &self.path;
+        match (outputs, self.format.connection(), path.rsplit_once('/')) {
+            (None, ..) => path.clone(),
+            (_, Some(_), Some((database, table))) => format!("{database}/{environment}_{table}"),
+            // The state of the workspace, such as quarantines.
+            _ if Path::new(path).starts_with(".runi") => path.clone(),
+            (Some(outputs), ..) => path_in_location(outputs, path),
+        }
+    }
+}
+
 /// How rows are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "type")]

@@ -504,7 +504,7 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
         str(settings / "prometheus.json"),
     )
     account = json.loads((settings / "prometheus.json").read_text())
-    (settings / "runi-token").write_text(account["token"])
+    (settings / "runi-token").write_text(account["refresh_token"])
     (settings / "ca.pem").write_text(account["ca_certificate"])
     shipped = settings / "prometheus.yml"
     shipped.write_text(

@@ -29,7 +29,10 @@ pub(crate) struct NodeArgs {
     pub join: Option<JoinToken>,
     #[command(flatten)]
     pub local: StateArgs,
-    /// Data directory available to scenarios, optionally restricted to one herd
+    /// Directory in which each herd gets a private data directory, DIR/HERD
+    #[arg(long, value_name = "DIR")]
+    pub data_root: Option<String>,
+    /// Data directory for one herd, or one that all herds share
     #[arg(long, value_name = "[HERD=]DIR")]
     pub data: Vec<String>,
     /// Node label, which herds select with `[isolation] nodes`

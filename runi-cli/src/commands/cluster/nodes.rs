@@ -369,11 +369,11 @@ fn agent(agent: Agent) -> Vec<String> {
     vec![
         agent.name,
         match (agent.connected, agent.drained) {
-            (true, true) => "drained",
-            (true, false) => "yes",
-            (false, _) => "no",
-        }
-        .to_owned(),
+            (false, _) => "no".to_owned(),
+            (true, true) => "drained".to_owned(),
+            (true, false) if agent.problem.is_empty() => "yes".to_owned(),
+            (true, false) => format!("unhealthy: {}", agent.problem),
+        },
         format!(
             "{} of {}",
             used.cpu_milli as f64 / 1000.0,

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without `--join`, bootstraps a single-node cluster and saves credentials for `runi apply` and \
-other client commands. Without `--data`, scenarios can access the current workspace.
+other client commands. Without `--data-root` or `--data`, scenarios can access the current workspace.
 
 Examples:
   runi up
-  runi up --data finance=/srv/finance --data shop=/srv/shop
+  runi up --data-root /srv/data
   runi up --listen 0.0.0.0:7411 --address 10.0.0.1
   runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…
   runi up --scale-up-command ./add-node --scale-down-command ./remove-node --autoscale-max 10")]
@@ -51,7 +51,31 @@ pub(crate) struct UpArgs {
     #[command(flatten)]
     pub backups: ScheduledBackupArgs,
     #[command(flatten)]
+    pub retention: RetentionArgs,
+    #[command(flatten)]
     pub autoscale: AutoscaleArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Retention")]
+pub(crate) struct RetentionArgs {
+    /// Number of run records to retain, besides the last 10 of each scenario
+    #[arg(long, value_name = "COUNT", default_value = "10000")]
+    pub keep_runs: NonZeroUsize,
+    /// Number of these runs that retain their logs (default: all)
+    #[arg(long, value_name = "COUNT")]
+    pub keep_logs: Option<usize>,
+    /// Directory to which old audit records are moved (default: retain all in the cluster)
+    #[arg(long, value_name = "DIR")]
+    pub audit_archive: Option<PathBuf>,
+    /// Number of audit records to retain in the cluster
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value = "100000",
+        requires = "audit_archive"
+    )]
+    pub keep_audit_records: u64,
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! Tests of scale-up decisions.
 
 use super::*;
+use crate::scheduling::placement::tests::shared_directory;
 use crate::scheduling::placement::{PlacementRequest, ResourceAmount};
 
 fn need(herd: &str, size: u64, executors: &[u64]) -> CapacityNeed {
@@ -55,7 +56,7 @@ fn a_run_with_executors_gets_nodes_if_enough_of_them_can_take_it() {
         capacity: ResourceAmount(size, size),
         herds: vec!["*".to_owned()],
         is_reachable,
-        directories: [("*".to_owned(), "nfs".to_owned())].into(),
+        directories: vec![shared_directory("nfs")],
         ..AgentNode::default()
     };
 

@@ -3,7 +3,7 @@
 
 use super::{
     AgentNode, ClusterLoad, HerdShare, Placement, PlacementRequest, ResourceAmount, WaitReason,
-    quoted,
+    quoted, working_directory_id,
 };
 use crate::store::keys::HerdId;
 use runi_api::v1::Run;
@@ -80,7 +80,7 @@ impl ClusterLoad {
             .get(&HerdId::of(run))
             .cloned()
             .unwrap_or_default();
-        let chosen = share.allocate(&run.herd, needs, &mut group)?;
+        let chosen = share.allocate(&request, needs, &mut group)?;
         *self.used.get_mut(chosen.index)? = chosen.used;
         Some(chosen.node)
     }
@@ -94,9 +94,7 @@ fn groups<'n>(
 ) -> Vec<Vec<Candidate<'n>>> {
     let mut groups: BTreeMap<NodeGroup<'n>, Vec<Candidate<'n>>> = BTreeMap::new();
     for (index, (node, used)) in nodes.iter().zip(used).enumerate() {
-        let directories = &node.directories;
-        let directory = directories.get(&request.herd).or(directories.get("*"));
-        let group = match directory {
+        let group = match working_directory_id(&request.herd, &node.directories) {
             _ if !node.is_reachable => NodeGroup::Alone(index),
             _ if request.uses_only_object_stores => NodeGroup::Reachable,
             Some(id) => NodeGroup::SharedDirectory(id),
@@ -142,12 +140,12 @@ impl HerdShare {
         request: &PlacementRequest,
         mut group: Vec<Candidate<'_>>,
     ) -> Option<Vec<usize>> {
-        let driver = self.allocate(&request.herd, request.needs, &mut group)?;
+        let driver = self.allocate(request, request.needs, &mut group)?;
         driver.has_driver = true;
         let mut indexes = vec![driver.index];
 
         for needs in &request.executors {
-            let chosen = self.allocate(&request.herd, *needs, &mut group)?;
+            let chosen = self.allocate(request, *needs, &mut group)?;
             chosen.executors += 1;
             indexes.push(chosen.index);
         }
@@ -158,13 +156,13 @@ impl HerdShare {
     /// network load, and limits what is lost with a node.
     fn allocate<'g, 'n>(
         &self,
-        herd: &str,
+        request: &PlacementRequest,
         needs: ResourceAmount,
         group: &'g mut [Candidate<'n>],
     ) -> Option<&'g mut Candidate<'n>> {
         let chosen = group
             .iter_mut()
-            .filter(|it| self.obstacle(herd, needs, it.node, it.used).is_none())
+            .filter(|it| self.obstacle(request, needs, it.node, it.used).is_none())
             .min_by_key(|it| (it.executors, it.has_driver, it.node.free(it.used)))?;
 
         chosen.used = chosen.used.plus(needs);
@@ -197,7 +195,7 @@ impl HerdShare {
         WaitReason::ForNodes(if self.fits_when_idle(request, &all_reachable) {
             let nothing = ResourceAmount::default();
             let unreachable = nodes.iter().filter(|node| {
-                !node.is_reachable && self.obstacle(herd, nothing, node, nothing).is_none()
+                !node.is_reachable && self.obstacle(request, nothing, node, nothing).is_none()
             });
             format!(
                 "waiting for agents that can reach each other: start {} with \

@@ -3,15 +3,17 @@
 
 mod executors;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
+use crate::deploy::storage::PinnedDirectory;
 use crate::store::keys::HerdId;
 use crate::store::runs::reserved;
 use runi_api::v1::{Priority, Resources, Run};
 use runi_lang::workspace::herd::{Herd, HerdQuotas};
+use runi_model::data_directory::{DataDirectory, available_to};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// CPU in millicores, and memory in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +26,7 @@ impl ResourceAmount {
             .unwrap_or_default()
     }
 
-    fn plus(self, more: Self) -> Self {
+    pub(crate) fn plus(self, more: Self) -> Self {
         Self(self.0.saturating_add(more.0), self.1.saturating_add(more.1))
     }
 
@@ -62,14 +64,18 @@ pub(crate) struct AgentNode {
     /// Whether the host enforces all resource limits.
     pub is_strict: bool,
     pub is_drained: bool,
-    /// Whether its disk is full.
-    pub is_full: bool,
+    /// Why it cannot start runs. Empty if it is healthy.
+    pub problem: String,
     /// Whether other agents can connect to it, so that it can share a run with them.
     #[serde(default)]
     pub is_reachable: bool,
-    /// The ids of its data directories, by herd. `*` is the default.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub directories: BTreeMap<String, String>,
+    pub directories: Vec<DataDirectory>,
+}
+
+/// Identifies the directory against which a herd's relative paths resolve.
+pub(crate) fn working_directory_id<'d>(herd: &str, all: &'d [DataDirectory]) -> Option<&'d str> {
+    let (_, directory) = available_to(herd, all).into_iter().next()?;
+    directory.ids.first().map(String::as_str)
 }
 
 /// A herd's placement constraints and current usage.
@@ -97,6 +103,12 @@ pub(crate) struct PlacementRequest {
     /// See [`Run::uses_only_object_stores`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_only_object_stores: bool,
+    /// The directories with the datasets that it uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage: Vec<PinnedDirectory>,
+    /// The agents on which it could not start.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_on: BTreeSet<String>,
 }
 
 impl PlacementRequest {
@@ -113,11 +125,19 @@ impl PlacementRequest {
             needs: ResourceAmount::from_limits(run.limits),
             executors,
             uses_only_object_stores: run.uses_only_object_stores,
+            storage: Vec::new(),
+            failed_on: run.start_failures.keys().cloned().collect(),
         }
     }
 
     pub(crate) fn herd_id(&self) -> HerdId {
         HerdId::new(&self.herd, &self.environment)
+    }
+
+    fn missing_storage(&self, node: &AgentNode) -> Option<&PinnedDirectory> {
+        self.storage
+            .iter()
+            .find(|it| !it.is_among(&node.directories))
     }
 
     /// The run itself, and then its executors.
@@ -144,6 +164,8 @@ pub(crate) enum WaitReason {
     ForRuns(String),
     /// No connected node is suitable.
     ForNodes(String),
+    /// It has failed to start on every suitable node.
+    Exhausted,
 }
 
 /// Why an agent cannot take a run. Later variants are closer to being eligible.
@@ -154,8 +176,10 @@ enum PlacementObstacle {
     Data,
     Taints,
     NotStrict,
+    Storage,
     TooSmall,
-    DiskFull,
+    FailedToStart,
+    Unhealthy,
     NoRoom,
 }
 
@@ -240,7 +264,7 @@ impl ClusterLoad {
                 (
                     node,
                     *used,
-                    share.obstacle(&request.herd, request.needs, node, *used),
+                    share.obstacle(request, request.needs, node, *used),
                 )
             })
         };
@@ -270,6 +294,15 @@ impl ClusterLoad {
         })
     }
 
+    /// A herd's [dominant share]: the largest fraction of a resource that it uses, in millionths.
+    ///
+    /// [dominant share]: https://www.usenix.org/legacy/event/nsdi11/tech/full_papers/Ghodsi.pdf
+    pub(crate) fn dominant_share(&self, herd: &HerdId, total: ResourceAmount) -> u128 {
+        let used = self.herds.get(herd).map(|it| it.used).unwrap_or_default();
+        let share = |used: u64, total: u64| u128::from(used) * 1_000_000 / u128::from(total.max(1));
+        share(used.0, total.0).max(share(used.1, total.1))
+    }
+
     /// Whether the herd's quotas admit the run. If not, adding a node would not help.
     pub(crate) fn is_within_quotas(&self, request: &PlacementRequest) -> bool {
         self.herds
@@ -293,7 +326,7 @@ impl ClusterLoad {
             .zip(&self.used)
             .map(|(node, used)| {
                 (
-                    share.obstacle(&request.herd, request.needs, node, *used),
+                    share.obstacle(request, request.needs, node, *used),
                     node.capacity.minus(*used),
                     node,
                 )
@@ -318,7 +351,11 @@ impl ClusterLoad {
             ),
             Some(PlacementObstacle::NotStrict) => "does not enforce all limits".to_owned(),
             Some(PlacementObstacle::TooSmall) => format!("is too small, with {}", node.capacity),
-            Some(PlacementObstacle::DiskFull) => "has a full disk".to_owned(),
+            Some(PlacementObstacle::Storage) => {
+                "lacks a data directory with its datasets".to_owned()
+            }
+            Some(PlacementObstacle::FailedToStart) => "could not start it".to_owned(),
+            Some(PlacementObstacle::Unhealthy) => format!("is unhealthy: {}", node.problem),
             Some(PlacementObstacle::NoRoom) => format!("has only {free} free"),
         };
 
@@ -362,11 +399,12 @@ impl HerdShare {
 
     fn obstacle(
         &self,
-        herd: &str,
+        request: &PlacementRequest,
         needs: ResourceAmount,
         node: &AgentNode,
         used: ResourceAmount,
     ) -> Option<PlacementObstacle> {
+        let herd = &request.herd;
         if node.is_drained {
             Some(PlacementObstacle::Drained)
         } else if self.missing_labels(node).next().is_some() {
@@ -381,10 +419,14 @@ impl HerdShare {
             Some(PlacementObstacle::Taints)
         } else if self.is_strict && !node.is_strict {
             Some(PlacementObstacle::NotStrict)
+        } else if request.missing_storage(node).is_some() {
+            Some(PlacementObstacle::Storage)
         } else if !needs.fits_in(node.capacity) {
             Some(PlacementObstacle::TooSmall)
-        } else if node.is_full {
-            Some(PlacementObstacle::DiskFull)
+        } else if request.failed_on.contains(&node.name) {
+            Some(PlacementObstacle::FailedToStart)
+        } else if !node.problem.is_empty() {
+            Some(PlacementObstacle::Unhealthy)
         } else if !used.plus(needs).fits_in(node.capacity) {
             Some(PlacementObstacle::NoRoom)
         } else {
@@ -439,15 +481,37 @@ impl HerdShare {
                     request.needs
                 )
             }
-            Some(PlacementObstacle::DiskFull) => format!(
-                "waiting for free disk space on {}",
-                quoted(closest.map(|node| &node.name), " or ")
-            ),
+            Some(PlacementObstacle::Storage) => {
+                let missing = closest.find_map(|node| request.missing_storage(node));
+                missing.map(wait_for_storage).unwrap_or_default()
+            }
+            Some(PlacementObstacle::FailedToStart) => return WaitReason::Exhausted,
+            Some(PlacementObstacle::Unhealthy) => {
+                let problem = |node: &AgentNode| format!("`{}`: {}", node.name, node.problem);
+                let problems: Vec<String> = closest.take(3).map(problem).collect();
+                format!("waiting for a healthy agent; {}", problems.join("; "))
+            }
             Some(PlacementObstacle::NoRoom) => {
                 return WaitReason::ForRuns("waiting for an agent with free capacity".to_owned());
             }
         })
     }
+}
+
+fn wait_for_storage(pinned: &PinnedDirectory) -> String {
+    let PinnedDirectory {
+        herd,
+        directory,
+        agent,
+        ..
+    } = pinned;
+    format!(
+        "waiting for an agent with the disk on which the herd `{herd}` has its datasets: `{}` on \
+         `{agent}`; share or move it with its `.runi`, or if it is lost, run `touch \
+         .runi/directories/{}` in its replacement",
+        directory.path.display(),
+        directory.ids.first().map_or("", String::as_str)
+    )
 }
 
 fn quoted(names: impl Iterator<Item = impl std::fmt::Display>, separator: &str) -> String {
@@ -468,6 +532,7 @@ pub(crate) fn outcome(placed: Result<Placement<'_>, WaitReason>) -> String {
             runs_on(&agent.name, executors.iter().map(|node| &node.name))
         }
         Err(WaitReason::ForRuns(reason) | WaitReason::ForNodes(reason)) => reason,
+        Err(WaitReason::Exhausted) => "no suitable agent could start it".to_owned(),
     }
 }
 
@@ -485,25 +550,4 @@ pub(crate) fn rank(run: &Run) -> u8 {
         Priority::Normal => 1,
         Priority::High => 2,
     }
-}
-
-/// Sorts by priority within each herd. Herds keep their queue slots, so priorities cannot starve
-/// other herds.
-pub(crate) fn prioritized(queue: Vec<(Run, u64)>) -> Vec<(Run, u64)> {
-    let order: Vec<String> = queue.iter().map(|(run, _)| run.herd.clone()).collect();
-    let mut herds: BTreeMap<String, VecDeque<(Run, u64)>> = BTreeMap::new();
-    for (run, revision) in queue {
-        herds
-            .entry(run.herd.clone())
-            .or_default()
-            .push_back((run, revision));
-    }
-    for runs in herds.values_mut() {
-        runs.make_contiguous()
-            .sort_by_key(|(run, _)| Reverse(rank(run)));
-    }
-    order
-        .iter()
-        .filter_map(|herd| herds.get_mut(herd)?.pop_front())
-        .collect()
 }

@@ -45,34 +45,6 @@ fn decide(size: u64, herd: &Herd, running: &[Run], nodes: &[AgentNode]) -> Strin
 }
 
 #[test]
-fn important_runs_start_first_in_their_herd() {
-    let run = |id: &str, herd: &str, priority: Priority| {
-        (
-            Run {
-                id: id.to_owned(),
-                herd: herd.to_owned(),
-                priority: priority.into(),
-                ..Run::default()
-            },
-            0,
-        )
-    };
-    let queue = vec![
-        run("a", "shop", Priority::Low),
-        run("b", "hr", Priority::Normal),
-        run("c", "shop", Priority::Normal),
-        run("d", "shop", Priority::High),
-        run("e", "shop", Priority::High),
-    ];
-
-    let order: Vec<String> = prioritized(queue)
-        .into_iter()
-        .map(|(run, _)| run.id)
-        .collect();
-    assert_eq!(order, ["d", "b", "e", "c", "a"]);
-}
-
-#[test]
 fn the_fullest_agent_with_room_is_chosen() {
     let nodes = [node("a", "eu"), node("b", "eu"), node("c", "eu")];
     let choose = |size| decide(size, &shop(), &[run(2000, "b"), run(3500, "c")], &nodes);
@@ -152,7 +124,7 @@ fn with_executors(size: u64, agent: &str, executors: &[&str]) -> Run {
 fn sharing(name: &str, directory: &str) -> AgentNode {
     AgentNode {
         is_reachable: true,
-        directories: BTreeMap::from([("*".to_owned(), directory.to_owned())]),
+        directories: vec![shared_directory(directory)],
         ..node(name, "eu")
     }
 }
@@ -305,4 +277,14 @@ fn a_run_gets_all_of_its_executors_or_nothing() {
         ClusterLoad::new(&nodes, [], [with_executors(3000, "a", &["b", "c"])].iter()),
         before
     );
+}
+
+pub(crate) fn shared_directory(id: &str) -> DataDirectory {
+    DataDirectory {
+        ids: [id.to_owned()].into(),
+        ..DataDirectory::new(
+            runi_model::data_directory::DirectoryScope::Shared,
+            "/data".into(),
+        )
+    }
 }

@@ -7,6 +7,7 @@
 mod advance;
 mod inputs;
 mod state;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ pub(crate) use state::ScheduleState;
 
 use super::run_manager::RunManager;
 use super::runs::cancel;
+use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment, deployment_key};
 use crate::store::keys::EnvironmentId;
 use crate::store::runs::{
@@ -28,6 +30,7 @@ use runi_api::v1::{self as api, Run, run};
 use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use subscriptions::{NOTIFIED, Subscriptions, qualified};
 
 const SCHEDULES: Table<Nested<EnvironmentId, str>, ScheduleState> = Table::new("schedules/");
 
@@ -66,6 +69,7 @@ pub(crate) async fn run(runs: RunManager) {
         let is_same = |seen| {
             !QUEUE.changed_since(barn, seen)
                 && !SCHEDULES.changed_since(barn, seen)
+                && !NOTIFIED.changed_since(barn, seen)
                 && !DEPLOYMENTS.changed_since(barn, seen)
         };
         if decided.is_some_and(|(seen, minute)| minute == now / 60 && is_same(seen)) {
@@ -80,7 +84,7 @@ pub(crate) async fn run(runs: RunManager) {
             for ScheduleUpdate {
                 transaction,
                 stopped,
-            } in prepare(barn, &mut deployments, now)?
+            } in prepare(barn, &mut deployments, &*runs.datasets.index()?, now)?
             {
                 let is_stored = runs
                     .commit_runs(
@@ -122,7 +126,7 @@ pub(crate) async fn resume_after_restore(barn: &Barn) -> Result<(), BarnError> {
 
         for (name, deployed) in &deployment.scenarios {
             let schedule = deployed.schedule.as_ref();
-            let Some(schedule) = schedule.filter(|_| !deployed.follows.is_empty()) else {
+            let Some(schedule) = schedule.filter(|_| deployed.follows_inputs()) else {
                 continue;
             };
 
@@ -178,9 +182,11 @@ struct ScheduleUpdate {
 fn prepare(
     barn: &Barn,
     deployments: &mut DeploymentCache,
+    datasets: &DatasetIndex,
     now: i64,
 ) -> Result<Vec<ScheduleUpdate>, BarnError> {
     deployments.update(barn)?;
+    let subscriptions = Subscriptions::new(datasets);
 
     // The read order matters. Runs that start concurrently invalidate the state's revision, and a
     // run that ends concurrently appears in both lists.
@@ -197,28 +203,8 @@ fn prepare(
     } else {
         active_runs(barn)?
     };
-    let mut ends = ENDED.rows(barn)?;
-    ends.sort_by_key(|end| end.revision);
     let mut ids = RUNS.new_ids(barn)?;
-
-    let mut ended: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
-    let mut rest = Transaction::default();
-    for end in ends {
-        let run = RUNS.get(barn, end.id())?;
-        match run.map(|(run, _)| {
-            (
-                deployment_key(&run.workspace, &run.environment).to_string(),
-                run,
-            )
-        }) {
-            Some((key, run)) if deployments.all.contains_key(&key) => {
-                ended.entry(key).or_default().push((run, end.revision))
-            }
-            _ => rest = rest.require(&end.key, end.revision).remove(end.key),
-        }
-    }
-
-    let mut active = scheduled_runs(queue);
+    let (mut runs, rest) = group_runs(barn, deployments, &subscriptions, queue)?;
 
     let mut prepared = vec![ScheduleUpdate {
         transaction: rest,
@@ -234,14 +220,9 @@ fn prepare(
             .iter()
             .take_while(|entry| entry.key.starts_with(table.prefix()))
             .collect();
-        let active = active.remove(key).unwrap_or_default();
-        let ended = ended.remove(key).unwrap_or_default();
-
-        let [of_active, of_ended] = [&active, &ended].map(|runs| {
-            runs.iter()
-                .map(|(_, revision)| *revision)
-                .collect::<Vec<u64>>()
-        });
+        let runs = runs.remove(&deployment.id()).unwrap_or_default();
+        let of_active = runs.active.iter().map(|(_, revision)| *revision).collect();
+        let of_ended = runs.ended.iter().map(|ended| ended.revision).collect();
         let seen = (
             now / 60,
             [
@@ -253,7 +234,15 @@ fn prepare(
         );
 
         if was_quiet.get(key) != Some(&seen) {
-            match prepare_one(deployment, *revision, &own, &active, ended, &mut ids, now) {
+            match prepare_one(
+                deployment,
+                *revision,
+                &own,
+                runs,
+                &subscriptions,
+                &mut ids,
+                now,
+            ) {
                 Ok(one) if one.transaction.is_empty() => {}
                 Ok(one) => {
                     prepared.push(one);
@@ -272,20 +261,108 @@ fn prepare(
     Ok(prepared)
 }
 
-/// The queued runs that schedules take into account, by deployment key.
-fn scheduled_runs(queue: Vec<(Run, u64)>) -> BTreeMap<String, Vec<(Run, u64)>> {
-    let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
+/// The runs that the schedules of one deployment take into account.
+#[derive(Default)]
+struct ObservedRuns {
+    active: Vec<(Run, u64)>,
+    /// In completion order.
+    ended: Vec<EndedRun>,
+}
+
+struct EndedRun {
+    run: Run,
+    /// The key and the revision of the marker to consume.
+    marker: String,
+    revision: u64,
+}
+
+/// Groups runs by the deployments that observe them. The transaction removes the markers that none
+/// observes.
+fn group_runs(
+    barn: &Barn,
+    deployments: &DeploymentCache,
+    subscriptions: &Subscriptions<'_>,
+    queue: Vec<(Run, u64)>,
+) -> Result<(BTreeMap<EnvironmentId, ObservedRuns>, Transaction), BarnError> {
+    let mut grouped: BTreeMap<EnvironmentId, ObservedRuns> = BTreeMap::new();
+    let mut unobserved = Transaction::default();
+    let own = |run: &Run| EnvironmentId::new(&run.workspace, &run.environment);
+
+    // For a subscriber, a run is active until its marker arrives.
+    let add_foreign = |grouped: &mut BTreeMap<_, ObservedRuns>, run: &Run, revision: u64| {
+        for reader in subscriptions.readers_of(run) {
+            let observed = grouped.entry(reader.clone()).or_default();
+            observed.active.push((qualified(run), revision));
+        }
+    };
+
     // A stream always has a run, so no schedule can wait until it has none.
-    for (run, revision) in queue
-        .into_iter()
-        .filter(|(run, _)| !run.job().is_some() && run.following.is_none())
-    {
-        active
-            .entry(deployment_key(&run.workspace, &run.environment).to_string())
-            .or_default()
-            .push((run, revision));
+    for (run, revision) in queue {
+        if !run.job().is_some() && run.following.is_none() {
+            add_foreign(&mut grouped, &run, revision);
+            grouped
+                .entry(own(&run))
+                .or_default()
+                .active
+                .push((run, revision));
+        }
     }
-    active
+
+    let mut ends = ENDED.rows(barn)?;
+    ends.sort_by_key(|end| end.revision);
+    for end in ends {
+        let run = RUNS.key(end.id()).value(barn)?;
+        let (marker, revision) = (end.key, end.revision);
+        let is_deployed = |run: &Run| {
+            deployments
+                .all
+                .contains_key(&DEPLOYMENTS.key(&own(run)).to_string())
+        };
+
+        match run.filter(is_deployed) {
+            Some(run) => {
+                add_foreign(&mut grouped, &run, revision);
+                let observed = grouped.entry(own(&run)).or_default();
+                observed.ended.push(EndedRun {
+                    run,
+                    marker,
+                    revision,
+                });
+            }
+            None => unobserved = unobserved.require(&marker, revision).remove(marker),
+        }
+    }
+
+    for (deployment, _) in deployments.all.values() {
+        let mut foreign = Vec::new();
+        for row in NOTIFIED.under(&deployment.id()).rows(barn)? {
+            let run = RUNS.key(row.id()).value(barn)?;
+            let (marker, revision) = (row.key, row.revision);
+            match run.as_ref().map(qualified) {
+                Some(run) => foreign.push(EndedRun {
+                    run,
+                    marker,
+                    revision,
+                }),
+                None => unobserved = unobserved.remove(marker),
+            }
+        }
+
+        foreign.sort_by_key(|it| it.run.ended.map(|time| (time.seconds, time.nanos)));
+        grouped
+            .entry(deployment.id())
+            .or_default()
+            .ended
+            .extend(foreign);
+    }
+    Ok((grouped, unobserved))
+}
+
+/// The ids of the finished runs that a schedule has yet to process.
+pub(crate) fn unprocessed_runs(barn: &Barn) -> Result<Vec<String>, BarnError> {
+    let markers = ENDED.rows(barn)?.into_iter().chain(NOTIFIED.rows(barn)?);
+    let id = |key: String| Some(key.rsplit_once('/')?.1.to_owned());
+    Ok(markers.filter_map(|row| id(row.key)).collect())
 }
 
 /// Computes the update for one deployment.
@@ -293,8 +370,8 @@ fn prepare_one(
     deployment: &Deployment,
     revision: u64,
     stored: &[&TableRow<ScheduleState>],
-    active: &[(Run, u64)],
-    ended: Vec<(Run, u64)>,
+    ObservedRuns { active, ended }: ObservedRuns,
+    subscriptions: &Subscriptions<'_>,
     ids: &mut impl Iterator<Item = String>,
     now: i64,
 ) -> Result<ScheduleUpdate, BarnError> {
@@ -310,10 +387,11 @@ fn prepare_one(
         deployment_key(&deployment.workspace, &deployment.environment),
         revision,
     );
-    for (run, revision) in &ended {
-        transaction = transaction
-            .require(ENDED.key(&run.id), *revision)
-            .remove(ENDED.key(&run.id));
+    for ended in &ended {
+        transaction = subscriptions
+            .notify(transaction, &ended.run)
+            .require(&ended.marker, ended.revision)
+            .remove(&ended.marker);
     }
 
     let mut stopped = Vec::new();
@@ -329,9 +407,9 @@ fn prepare_one(
         });
     }
 
-    let ended: RunsByScenario = ended.into_iter().map(|(run, _)| run).collect();
+    let ended: RunsByScenario = ended.into_iter().map(|ended| ended.run).collect();
     let changes = advance(
-        deployment,
+        &subscriptions.extend(deployment),
         states.clone(),
         active.iter().map(|(run, _)| run.clone()).collect(),
         &ended,

@@ -2,7 +2,7 @@
 
 use super::caller;
 use crate::catalog::metadata;
-use crate::scheduling::runs::{add_event, change, mark_lost};
+use crate::scheduling::runs::{add_event, change, mark_lost, mark_not_started};
 use crate::scheduling::usage::end_attempt;
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
@@ -104,7 +104,7 @@ impl api::agents_server::Agents for AgentsService {
         let offer = request.into_inner();
         if offer.encoded_len() > MAX_OFFER {
             return Err(Status::invalid_argument(
-                "the agent has too many labels, taints or herds",
+                "the agent has too many labels, taints or data directories",
             ));
         }
         let herds = cluster.membership.herds_of(&name, offer.herds)?;
@@ -333,6 +333,7 @@ impl api::agents_server::Agents for AgentsService {
             examples,
             stale_intervals,
             output,
+            is_agent_fault,
         } = request.into_inner();
 
         let usage = usage.unwrap_or_default();
@@ -391,6 +392,8 @@ impl api::agents_server::Agents for AgentsService {
 
             if was_stopped {
                 mark_lost(&mut run, &format!("the agent `{name}` was stopped"));
+            } else if is_agent_fault && state == State::Failed {
+                mark_not_started(&mut run, &reason);
             } else {
                 change(&mut run, state, reason.clone());
             }

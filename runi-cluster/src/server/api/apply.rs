@@ -2,7 +2,7 @@
 
 use super::approvals::change;
 use super::deployments::require_any_role;
-use super::plans::{PlanComparison, compare};
+use super::plans::{PlanComparison, check_ownership, compare};
 use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
 use super::{RpcResult, caller, traceparent};
 use crate::auth::caller::Caller;
@@ -25,6 +25,7 @@ use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{self as api, Run};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::SystemTime;
 use tonic::{Request, Response, Status};
 
@@ -89,6 +90,7 @@ pub(crate) async fn apply_as(
         plan,
         needs,
         herds,
+        datasets,
         policy_revision,
     } = revalidate(cluster, caller, plan).await?;
     if plan.actions.is_empty() {
@@ -164,6 +166,11 @@ pub(crate) async fn apply_as(
         &demands,
     )?;
 
+    let _deploying = cluster.runs.datasets.deploying.lock().await;
+    if !Arc::ptr_eq(&datasets.before, &cluster.runs.datasets.index()?) {
+        check_ownership(cluster, caller, desired, &herds).await?;
+    }
+
     // Seed the cache, so that the next dashboard request need not reopen the artifact.
     cluster.catalogs.offer(&plan.artifact, declared.catalog);
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
@@ -195,10 +202,11 @@ async fn revalidate(
         cluster.auth.require(caller, *permission, herd).await?;
     }
 
-    // These two fields are only informational.
+    // These fields are only informational.
     let plan = api::Plan {
         overrides: Vec::new(),
         demands: Vec::new(),
+        broken_consumers: Vec::new(),
         ..plan
     };
     if current.plan != plan {

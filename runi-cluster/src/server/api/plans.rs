@@ -10,6 +10,7 @@ use crate::auth::herds::{DeployedHerd, deployed_herd};
 use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment, deployment_key};
 use crate::deploy::drift;
 use crate::deploy::herds::{HerdUpdate, herds_of};
+use crate::deploy::ownership::DatasetChange;
 use crate::deploy::policy::{self, policy_key};
 use crate::server::cluster::Cluster;
 use crate::store::keys::HerdId;
@@ -28,6 +29,7 @@ pub(super) struct PlanComparison {
     /// The permissions that applying the plan requires.
     pub needs: BTreeSet<(HerdId, Permission)>,
     pub herds: Vec<HerdUpdate>,
+    pub datasets: DatasetChange,
     /// The revision of the policy that the artifact satisfies. 0 if there is none.
     pub policy_revision: u64,
 }
@@ -52,7 +54,7 @@ pub(crate) async fn make_plan(
         )? {
             herds.extend(deployed_herd(&cluster.barn, &id)?.map(|herd| (id, herd)));
         }
-        return respond(cluster, plan, &deployment, &herds, &caller);
+        return respond(cluster, plan, &deployment, &herds, &caller, Vec::new());
     }
 
     let PlanComparison {
@@ -60,6 +62,7 @@ pub(crate) async fn make_plan(
         previous,
         mut plan,
         herds,
+        datasets,
         ..
     } = compare(cluster, &caller, &request).await?;
     cluster
@@ -68,8 +71,18 @@ pub(crate) async fn make_plan(
         .await?;
 
     plan.demands = required_approvals(cluster, &plan, previous.as_ref())?;
+    plan.broken_consumers = datasets.broken_consumers(&cluster.artifacts).await?;
+
     let herds: Vec<_> = herds.into_iter().map(|it| (it.id, it.after)).collect();
-    respond(cluster, plan, &declared.deployment, &herds, &caller)
+    let warnings = datasets.idle_followers();
+    respond(
+        cluster,
+        plan,
+        &declared.deployment,
+        &herds,
+        &caller,
+        warnings,
+    )
 }
 
 /// Compares an uploaded artifact with the current deployment, and enforces the environment's policy.
@@ -106,6 +119,8 @@ pub(super) async fn compare(
     plan.actions
         .extend(herds.iter().filter_map(HerdUpdate::action));
 
+    let datasets = check_ownership(cluster, caller, desired, &herds).await?;
+
     // Under a policy, it matters which digest runs, even if it has the same scenarios.
     let is_new_digest = previous.as_ref().map(|it| &it.artifact) != Some(&desired.artifact);
     if policy_revision > 0 && is_new_digest && plan.actions.is_empty() {
@@ -123,8 +138,33 @@ pub(super) async fn compare(
         previous,
         plan,
         herds,
+        datasets,
         policy_revision,
     })
+}
+
+/// Rejects a deployment that would use the datasets of others without permission. Both herds see the
+/// attempt in their audit logs.
+pub(super) async fn check_ownership(
+    cluster: &Cluster,
+    caller: &Caller,
+    desired: &Deployment,
+    herds: &[HerdUpdate],
+) -> Result<DatasetChange, Status> {
+    let change = DatasetChange::new(cluster.runs.datasets.index()?, desired, herds);
+    let Some(conflict) = change.conflict(caller.is_admin) else {
+        return Ok(change);
+    };
+
+    let action = format!(
+        "deploy `{}` in `{}`",
+        desired.workspace, desired.environment
+    );
+    let readers = [(conflict.herd, None), (conflict.other, None)].into();
+    let denied = cluster
+        .auth
+        .deny_for(readers, &caller.name, &action, conflict.reason);
+    Err(denied.await)
 }
 
 async fn read_declared(
@@ -253,6 +293,7 @@ fn respond(
     deployment: &Deployment,
     herds: &[(HerdId, DeployedHerd)],
     caller: &Caller,
+    more_warnings: Vec<String>,
 ) -> RpcResult<api::Plan> {
     let access = cluster.auth.access(caller)?;
     for action in &mut plan.actions {
@@ -261,9 +302,26 @@ fn respond(
             "(hidden)".clone_into(&mut action.scenario);
         }
     }
+
+    let herds_in_use = deployment.herds();
+    if !herds_in_use
+        .iter()
+        .all(|herd| access.allows(Permission::ReadRuns, herd))
+    {
+        for consumer in &mut plan.broken_consumers {
+            for text in [
+                &mut consumer.scenario,
+                &mut consumer.dataset,
+                &mut consumer.reason,
+            ] {
+                "(hidden)".clone_into(text);
+            }
+        }
+    }
     plan.overrides = visible_overrides(cluster, &plan.workspace, &plan.environment, caller)?;
 
     let mut warnings = missing_secrets(cluster, caller, deployment)?;
+    warnings.extend(more_warnings);
     for (id, herd) in herds {
         if access.allows(Permission::ReadRuns, id) {
             warnings.extend(withheld_access(id, herd));

@@ -8,7 +8,7 @@
 //!
 //! [X.509-SVID]: https://spiffe.io/docs/latest/spiffe-specs/x509-svid/
 
-use super::{NodePublicKey, other};
+use super::{NodePublicKey, generate_key, other};
 use chrono::{DateTime, Datelike, Days, Utc};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -56,7 +56,7 @@ impl CertificateAuthority {
     }
 
     fn with_new_key(trust_domain: String, generation: u32) -> io::Result<Self> {
-        let key = KeyPair::generate().map_err(other)?;
+        let key = generate_key()?;
         let mut ca = Self {
             trust_domain,
             generation,

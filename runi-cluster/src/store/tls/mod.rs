@@ -39,6 +39,11 @@ fn other(error: impl ToString) -> io::Error {
     io::Error::other(error.to_string())
 }
 
+/// A new P-256 key. The library's default curve differs between its versions.
+pub(crate) fn generate_key() -> io::Result<KeyPair> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(other)
+}
+
 /// The public key of a node: an uncompressed P-256 point.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -292,7 +297,7 @@ pub(crate) mod tests {
     const SERVER: NodeRole<'_> = NodeRole::Server { hosts: &[] };
 
     pub(crate) fn identity(ca: &CertificateAuthority, role: NodeRole<'_>) -> NodeIdentity {
-        let private = KeyPair::generate().unwrap().serialize_pem();
+        let private = generate_key().unwrap().serialize_pem();
         let public = NodePublicKey::of_private_key(&private).unwrap();
         NodeIdentity::new("one", &private, ca.issue("one", &public, role).unwrap()).unwrap()
     }

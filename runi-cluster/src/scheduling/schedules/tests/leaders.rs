@@ -1,6 +1,7 @@
 //! Two servers that both believe they are the leader.
 
 use super::{at, cron, deployment};
+use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::deployment_key;
 use crate::scheduling::schedules::{DeploymentCache, prepare};
 use crate::store::Transaction;
@@ -47,7 +48,13 @@ fn only_one_of_two_concurrent_schedulers_starts_the_run() {
             ("2026-01-06T06", 1),
         ] {
             let both = schedulers.each_mut().map(|(later, deployments)| {
-                prepare(&barn, deployments, at(time) + *later).unwrap()
+                prepare(
+                    &barn,
+                    deployments,
+                    &DatasetIndex::default(),
+                    at(time) + *later,
+                )
+                .unwrap()
             });
             let mut stored = Vec::new();
             for prepared in both.into_iter().flatten() {
@@ -60,7 +67,14 @@ fn only_one_of_two_concurrent_schedulers_starts_the_run() {
             );
 
             // This processes the cancelled run, or finds nothing to do.
-            for prepared in prepare(&barn, &mut schedulers[0].1, at(time)).unwrap() {
+            for prepared in prepare(
+                &barn,
+                &mut schedulers[0].1,
+                &DatasetIndex::default(),
+                at(time),
+            )
+            .unwrap()
+            {
                 assert!(barn.commit(prepared.transaction).await.unwrap().committed);
             }
         }

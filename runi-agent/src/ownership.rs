@@ -1,0 +1,92 @@
+//! Keeps a run away from the datasets of other herds and environments.
+//!
+//! The leader has checked the declared locations when they were deployed. But grants can be revoked,
+//! and overrides can redirect a scenario, so the agent checks what the run really uses.
+
+use crate::error::MountError;
+use runi_api::v1::ForeignDataset;
+use runi_model::ir::Pipeline;
+use runi_model::location_pattern::LocationPattern;
+use std::path::Path;
+
+/// The foreign datasets within a run's reach.
+pub(crate) struct ForeignDatasets<'s> {
+    /// The directory against which the run's relative paths resolve.
+    root: String,
+    all: Vec<(LocationPattern, &'s ForeignDataset)>,
+}
+
+impl<'s> ForeignDatasets<'s> {
+    pub(crate) fn new(datasets: &'s [ForeignDataset], root: &Path) -> Self {
+        let located = |it: &'s ForeignDataset| (LocationPattern::new(&it.location), it);
+        Self {
+            root: root.display().to_string(),
+            all: datasets.iter().map(located).collect(),
+        }
+    }
+
+    pub(crate) fn resolve(&self, location: &str) -> LocationPattern {
+        LocationPattern::new(location).resolve(&self.root)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &(LocationPattern, &'s ForeignDataset)> {
+        self.all.iter()
+    }
+
+    fn overlapping(&self, location: &str) -> impl Iterator<Item = &'s ForeignDataset> {
+        let location = self.resolve(location);
+        self.iter()
+            .filter(move |(dataset, _)| dataset.overlaps(&location))
+            .map(|(_, dataset)| *dataset)
+    }
+
+    /// A dataset that a source would read without a grant.
+    pub(crate) fn forbidden(&self, source: &str) -> Option<&'s ForeignDataset> {
+        self.overlapping(source).find(|it| !it.is_readable)
+    }
+
+    /// The granted dataset that contains all that a source reads.
+    pub(crate) fn granted(&self, source: &str) -> Option<&'s ForeignDataset> {
+        let source = self.resolve(source);
+        self.iter()
+            .find(|(location, dataset)| dataset.is_readable && location.contains(&source))
+            .map(|(_, dataset)| *dataset)
+    }
+
+    /// Rejects a scenario that writes a foreign dataset, or reads one without a grant. `outputs` is
+    /// the environment's output location, or empty.
+    pub(crate) fn check(&self, pipeline: &Pipeline, outputs: &str) -> Result<(), MountError> {
+        let outputs = Some(outputs).filter(|outputs| !outputs.is_empty());
+
+        let sinks = pipeline.sinks.iter();
+        let sinks = sinks.map(|sink| sink.location.redirected(&pipeline.environment, outputs));
+        let alerts = pipeline.alerts.iter().filter(|alert| !alert.is_webhook());
+        let alerts = alerts.map(|alert| alert.target.clone());
+        for location in sinks.chain(alerts) {
+            let overlapping = self.overlapping(&location).next();
+            if let Some(dataset) = overlapping {
+                return Err(MountError::ForeignOutput {
+                    location,
+                    owner: owner(dataset),
+                });
+            }
+        }
+
+        // With `outputs`, the declared location is only a fallback. It is not mounted without a
+        // grant.
+        for (_, source) in pipeline.sources() {
+            let location = source.location.redirected(&pipeline.environment, outputs);
+            if let Some(dataset) = self.forbidden(&location) {
+                return Err(MountError::NoReadGrant {
+                    location,
+                    owner: owner(dataset),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn owner(dataset: &ForeignDataset) -> String {
+    format!("`{}` in `{}`", dataset.herd, dataset.environment)
+}

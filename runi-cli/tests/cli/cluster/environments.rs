@@ -1,0 +1,253 @@
+//! Environments as a security boundary, and the policies that decide what they accept.
+
+use super::ownership::{ROWS, Team, copy};
+use super::{Cluster, errors};
+use std::io::Write;
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+/// `dev` has its own outputs.
+fn ledger() -> Team {
+    let team = Team::new(
+        "ledger",
+        "finance",
+        &[copy("pay", "in/rows.csv", "out/pay.csv")],
+    );
+    team.space.write("in/rows.csv", ROWS);
+    team.space.write(".gitignore", "out\ndev\nregistry\n");
+    let environments = "[env.dev]\noutputs = \"dev\"\n\n[env.prod]";
+    team.space.replace("Runi.toml", "[env.prod]", environments);
+    team
+}
+
+impl Cluster {
+    fn pipe(&self, root: &Path, arguments: &[&str], input: &str) -> Output {
+        let mut command = self.command(root, arguments);
+        let command = command.stdin(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+        process
+            .stdin
+            .take()
+            .unwrap()
+            .write_all(input.as_bytes())
+            .unwrap();
+        process.wait_with_output().unwrap()
+    }
+
+    /// Runs a command of the administrator that must fail with this text.
+    pub(super) fn rejects(&self, root: &Path, arguments: &[&str], part: &str) {
+        let output = self.run(root, arguments);
+        assert!(
+            !output.status.success() && errors(&output).contains(part),
+            "{arguments:?}: {}",
+            errors(&output)
+        );
+    }
+}
+
+#[test]
+fn a_secret_belongs_to_one_environment_and_has_versions() {
+    let team = ledger();
+    let root = team.root();
+    team.space
+        .replace("contracts/row.contract", "string", "string @mask(hash)");
+    let key = "mask_key = \"secret://finance/key\"";
+    team.space.replace(
+        "Runi.toml",
+        "[env.prod]",
+        &format!("{key}\n[env.prod]\n{key}"),
+    );
+
+    let cluster = Cluster::start(root);
+    let set = |environment, value: &str| {
+        let arguments = [
+            "cluster",
+            "secret",
+            "set",
+            "finance/key",
+            "--env",
+            environment,
+        ];
+        let output = cluster.pipe(root, &arguments, &value.repeat(32));
+        assert!(output.status.success(), "{}", errors(&output));
+    };
+    let hashes = || {
+        cluster.text(
+            root,
+            &["runs", "trigger", "--env", "prod", "--force", "--wait"],
+        );
+        team.space.text("out/pay.csv")
+    };
+
+    set("prod", "a");
+    cluster.text(root, &["apply", "--env", "prod", "--wait"]);
+    let first = hashes();
+    cluster.rejects(root, &["apply", "--wait"], "is missing");
+
+    set("dev", "b");
+    assert_eq!(hashes(), first);
+
+    let replace = ["cluster", "secret", "set", "finance/key", "--env", "prod"];
+    let refused = cluster.pipe(root, &replace, &"c".repeat(32));
+    assert!(errors(&refused).contains("--force"), "{}", errors(&refused));
+    cluster.pipe(
+        root,
+        &[&replace[..], &["--force"]].concat(),
+        &"c".repeat(32),
+    );
+    assert_ne!(hashes(), first);
+
+    let restore = [
+        "cluster",
+        "secret",
+        "restore",
+        "finance/key",
+        "1",
+        "--env",
+        "prod",
+        "--force",
+    ];
+    cluster.text(root, &restore);
+    assert_eq!(hashes(), first);
+}
+
+#[test]
+fn no_deployment_or_rollback_restores_revoked_access() {
+    let team = ledger();
+    let root = team.root();
+    let author = "author = { members = [\"@ada\"], can = [\"run\"] }";
+    team.declare(author);
+
+    let cluster = Cluster::start(root);
+    cluster.add_account(root, "ada");
+    cluster.text(root, &["apply", "--env", "prod", "--wait"]);
+    let trigger = ["runs", "trigger", "--env", "prod"];
+    cluster.expect("ada", root, &trigger, 0, "");
+
+    team.declare("");
+    cluster.text(root, &["apply", "--env", "prod"]);
+
+    team.declare(author);
+    for stale in [&["apply"][..], &["cluster", "rollback", "--env", "prod"]] {
+        cluster.text(root, stale);
+        assert_ne!(cluster.run_as("ada", root, &trigger).0, 0, "{stale:?}");
+    }
+    cluster.expect("ada", root, &["runs", "trigger"], 0, "");
+
+    let restore = [
+        "cluster", "auth", "restore", "@ada", "finance", "--env", "prod",
+    ];
+    cluster.expect("ada", root, &restore, 1, "");
+    cluster.text(root, &restore);
+    cluster.expect("ada", root, &trigger, 0, "");
+}
+
+#[test]
+fn a_herd_without_a_file_is_reserved_and_gitops_needs_an_account() {
+    let shop = ledger();
+    std::fs::remove_file(shop.root().join("herds/own.herd")).unwrap();
+    shop.space
+        .replace("features/all.dsl", "@herd(finance)\n", "");
+    let cluster = Cluster::start(shop.root());
+    cluster.text(shop.root(), &["apply", "--env", "prod"]);
+
+    let site = Team::new("site", "ledger", &[copy("steal", "a.csv", "b.csv")]);
+    for environment in ["prod", "dev"] {
+        let apply = ["apply", "--env", environment];
+        cluster.rejects(site.root(), &apply, "belongs to the workspace `ledger`");
+    }
+
+    let add = ["cluster", "gitops", "add", "https://example.com/site.git"];
+    cluster.rejects(site.root(), &add, "--as");
+}
+
+#[test]
+fn an_environment_accepts_only_what_its_policy_trusts() {
+    let team = ledger();
+    let (space, root) = (&team.space, team.root());
+    let cluster = Cluster::start(root);
+    cluster.add_account(root, "finance-owner");
+
+    cluster.text(root, &["artifact", "keys", "generate", "release"]);
+    crate::support::git(root, &["init", "-q"]);
+    let release = |message: &str| {
+        space.commit(message);
+        cluster.text(root, &["artifact", "sign"]);
+        cluster.text(root, &["publish", "--to", "registry"]);
+    };
+    let deploy = |reference, environment| {
+        [
+            "apply",
+            "--artifact",
+            reference,
+            "--env",
+            environment,
+            "--wait",
+        ]
+    };
+    let (first, second) = ("registry/ledger:1.0.0", "registry/ledger:2.0.0");
+
+    release("first");
+    cluster.rejects(root, &deploy(first, "prod"), "runi cluster policy set");
+    let set_policy = |environment| {
+        [
+            "cluster",
+            "policy",
+            "set",
+            "Runi.toml",
+            "--env",
+            environment,
+        ]
+    };
+    cluster.expect(
+        "finance-owner",
+        root,
+        &set_policy("prod"),
+        1,
+        "administrator",
+    );
+
+    // The same digest moves from one environment to the next.
+    let mut digests = Vec::new();
+    for environment in ["dev", "prod"] {
+        cluster.text(root, &set_policy(environment));
+        cluster.text(root, &deploy(first, environment));
+        let releases = cluster.text(
+            root,
+            &["cluster", "rollback", "--list", "--env", environment],
+        );
+        let digest = releases
+            .split_whitespace()
+            .find(|it| it.starts_with("sha256:"));
+        digests.push(digest.unwrap().to_owned());
+    }
+    assert_eq!(digests[0], digests[1]);
+
+    // Not even an administrator can deploy a working copy.
+    space.replace("features/all.dsl", "out/pay.csv", "out/new.csv");
+    cluster.rejects(root, &["apply", "--env", "prod"], "verification failed");
+    assert!(!root.join("out/new.csv").exists());
+
+    space.replace("Runi.toml", "1.0.0", "2.0.0");
+    release("second");
+    cluster.expect("finance-owner", root, &deploy(second, "prod"), 0, "");
+    cluster.rejects(root, &deploy(first, "prod"), "already runs version 2.0.0");
+    cluster.text(root, &["cluster", "rollback", "--env", "prod", "--wait"]);
+
+    // A rollback cannot bring back what a revoked key has signed.
+    cluster.text(root, &["artifact", "keys", "generate", "next"]);
+    cluster.text(root, &["artifact", "keys", "revoke", "release"]);
+    cluster.text(root, &set_policy("prod"));
+    cluster.rejects(
+        root,
+        &["cluster", "rollback", "--env", "prod"],
+        "verification failed",
+    );
+    cluster.rejects(root, &deploy(second, "prod"), "verification failed");
+
+    let audit = cluster.text(root, &["cluster", "audit"]);
+    assert!(
+        audit.contains("already runs version") && audit.contains("verification failed"),
+        "{audit}"
+    );
+}

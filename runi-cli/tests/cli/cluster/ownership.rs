@@ -1,0 +1,432 @@
+//! Two teams with separate repositories: who owns a dataset, who may read it, and where it is.
+
+use super::{Cluster, SERVER, TIMEOUT};
+use crate::support::Space;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+pub(super) const ROWS: &str = "id,note\n1,a\n2,b\n";
+
+/// A scenario that copies CSV rows.
+pub(super) fn copy(name: &str, from: &str, to: &str) -> String {
+    format!(
+        "Scenario: {name}\n  @source(type=csv, path=\"{from}\", contract=Row) as rows\n  \
+         @sink(type=csv, path=\"{to}\", contract=Row)\n"
+    )
+}
+
+fn follow(name: &str, from: &str, to: &str) -> String {
+    copy(name, from, to).replace("  @sink", "  @schedule(after=inputs)\n  @sink")
+}
+
+/// A repository with one herd, which `@HERD-owner` controls.
+pub(super) struct Team {
+    pub space: Space,
+    herd: &'static str,
+}
+
+impl Team {
+    pub(super) fn new(workspace: &str, herd: &'static str, scenarios: &[String]) -> Self {
+        let space = Space::empty();
+        space.write(
+            "Runi.toml",
+            format!("[workspace]\nname = \"{workspace}\"\nversion = \"1.0.0\"\n\n[env.prod]\n"),
+        );
+        space.write(
+            "contracts/row.contract",
+            "Contract: Row\n  id    int64  @required\n  note  string\n",
+        );
+
+        let team = Self { space, herd };
+        team.declare("");
+        team.write(scenarios);
+        team
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        self.space.root()
+    }
+
+    pub(super) fn owner(&self) -> String {
+        format!("{}-owner", self.herd)
+    }
+
+    /// Writes the herd's file. `more` continues its `[roles]`.
+    pub(super) fn declare(&self, more: &str) {
+        let (herd, owner) = (self.herd, self.owner());
+        self.space.write(
+            "herds/own.herd",
+            format!(
+                "name = \"{herd}\"\n[roles]\nowner = {{ members = [\"@{owner}\"], can = [\"run\", \
+                 \"approve\", \"secrets\"] }}\n{more}\n"
+            ),
+        );
+    }
+
+    pub(super) fn write(&self, scenarios: &[String]) {
+        let tag = format!("\n@herd({})\n", self.herd);
+        let text = format!("Feature: All\n{tag}{}", scenarios.join(&tag));
+        self.space.write("features/all.dsl", text);
+    }
+
+    /// Runs a command for `prod` as the owner.
+    fn expect(&self, cluster: &Cluster, arguments: &[&str], code: i32, part: &str) {
+        let arguments = [arguments, &["--env", "prod"]].concat();
+        cluster.expect(&self.owner(), self.root(), &arguments, code, part);
+    }
+}
+
+pub(super) fn put(path: &Path, text: &str) {
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, text).unwrap();
+}
+
+pub(super) fn wait_for_file(path: &Path, expected: &str) {
+    let start = Instant::now();
+    while std::fs::read_to_string(path).ok().as_deref() != Some(expected) {
+        assert!(start.elapsed() < TIMEOUT, "{}", path.display());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// `finance` writes `pay.csv` and `bonus.csv`, and `web` writes `visits.csv`.
+struct TwoTeams {
+    cluster: Cluster,
+    data: TempDir,
+    ledger: Team,
+    site: Team,
+}
+
+impl TwoTeams {
+    /// With `--data-root`, each team uses the same relative paths.
+    fn isolated() -> Self {
+        Self::start("--data-root", |_| String::new())
+    }
+
+    /// With `--data`, each team's paths start with its name.
+    fn sharing_a_directory() -> Self {
+        Self::start("--data", |herd| format!("{herd}/"))
+    }
+
+    fn start(option: &str, prefix: fn(&str) -> String) -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let team = |workspace, herd, names: &[&str]| {
+            put(&data.path().join(herd).join("in/rows.csv"), ROWS);
+            let prefix = prefix(herd);
+            let input = format!("{prefix}in/rows.csv");
+            let scenario = |name: &&str| copy(name, &input, &format!("{prefix}out/{name}.csv"));
+            Team::new(workspace, herd, &Vec::from_iter(names.iter().map(scenario)))
+        };
+        let ledger = team("ledger", "finance", &["pay", "bonus"]);
+        let site = team("site", "web", &["visits"]);
+
+        let mut cluster = Cluster::new();
+        let arguments = [SERVER, &[option, data.path().to_str().unwrap()]].concat();
+        cluster.add("one", data.path(), &arguments);
+        cluster.limits_memory(data.path());
+        for team in [&ledger, &site] {
+            cluster.text(team.root(), &["apply", "--env", "prod", "--wait"]);
+            cluster.add_account(team.root(), &team.owner());
+        }
+
+        Self {
+            cluster,
+            data,
+            ledger,
+            site,
+        }
+    }
+
+    fn path(&self, relative: &str) -> String {
+        self.data.path().join(relative).to_str().unwrap().to_owned()
+    }
+
+    fn grant(&self, readers: &str) {
+        self.ledger.declare(&format!("[readers]\n{readers}"));
+        self.ledger
+            .expect(&self.cluster, &["apply"], 0, "herd finance");
+    }
+}
+
+#[test]
+fn herds_do_not_reach_each_others_files_in_a_data_root() {
+    let teams = TwoTeams::isolated();
+    let TwoTeams { cluster, site, .. } = &teams;
+
+    // The same relative path is another dataset.
+    put(Path::new(&teams.path("web/in/rows.csv")), "id,note\n3,c\n");
+    site.write(&[copy("visits", "in/rows.csv", "out/pay.csv")]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+    wait_for_file(Path::new(&teams.path("finance/out/pay.csv")), ROWS);
+
+    teams.grant("web = [\"out/pay.csv\"]");
+    for (from, to, error) in [
+        ("finance/out/bonus.csv", "web/a.csv", "can allow it with"),
+        (
+            "finance/in/rows.csv",
+            "web/a.csv",
+            "in the data directory of",
+        ),
+        ("finance/*/p*.csv", "web/a.csv", "in the data directory of"),
+        ("web/in/rows.csv", "finance/out/pay.csv", "cannot write"),
+        ("web/in/rows.csv", "finance/in/new.csv", "cannot write"),
+    ] {
+        site.write(&[copy("visits", &teams.path(from), &teams.path(to))]);
+        site.expect(cluster, &["apply"], 1, error);
+    }
+
+    site.write(&[copy(
+        "visits",
+        &teams.path("finance/out/pay.csv"),
+        "out/copy.csv",
+    )]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+    wait_for_file(Path::new(&teams.path("web/out/copy.csv")), ROWS);
+}
+
+#[test]
+fn a_dataset_has_one_writer_and_its_readers_need_a_grant() {
+    let teams = TwoTeams::sharing_a_directory();
+    let TwoTeams {
+        cluster,
+        site,
+        ledger,
+        ..
+    } = &teams;
+
+    for (from, to, error) in [
+        (
+            "finance/out/pay.csv",
+            "web/a.csv",
+            "`web = [\"finance/out/pay.csv\"]`",
+        ),
+        ("*/out/p*.csv", "web/a.csv", "belongs to the herd `finance`"),
+        (
+            "finance/./out",
+            "web/a.csv",
+            "belongs to the herd `finance`",
+        ),
+        ("web/in/rows.csv", "finance/out/pay.csv", "cannot write"),
+        ("web/in/rows.csv", "finance/in/rows.csv", "already reads"),
+    ] {
+        site.write(&[copy("visits", from, to)]);
+        site.expect(cluster, &["apply"], 1, error);
+    }
+    ledger.expect(
+        cluster,
+        &["cluster", "audit", "--herd", "finance"],
+        0,
+        "web-owner",
+    );
+
+    teams.grant("web = [\"finance/out/pay.csv\"]");
+    site.write(&[copy("visits", "finance/out/pay.csv", "web/copy.csv")]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+    wait_for_file(Path::new(&teams.path("web/copy.csv")), ROWS);
+
+    // A revocation applies to what is already deployed, and a rollback does not undo it.
+    ledger.declare("");
+    ledger.expect(cluster, &["apply"], 0, "its read grant is removed");
+    site.expect(
+        cluster,
+        &["runs", "trigger", "--wait"],
+        1,
+        "ask its owners for a grant",
+    );
+    ledger.expect(cluster, &["cluster", "rollback"], 0, "stays revoked");
+    site.expect(
+        cluster,
+        &["runs", "trigger", "--wait"],
+        1,
+        "ask its owners for a grant",
+    );
+
+    ledger.expect(
+        cluster,
+        &["cluster", "auth", "restore", "web", "finance"],
+        0,
+        "",
+    );
+    site.expect(cluster, &["runs", "trigger", "--wait"], 0, "");
+}
+
+#[test]
+fn an_override_cannot_redirect_a_run_to_a_foreign_dataset() {
+    let teams = TwoTeams::sharing_a_directory();
+    let TwoTeams { cluster, site, .. } = &teams;
+    let variables = "[vars]\nfrom = \"web/in/rows\"\nto = \"web/copy\"\n\n[env.prod]";
+    site.space.replace("Runi.toml", "[env.prod]", variables);
+    site.write(&[copy("visits", "${from}.csv", "${to}.csv")]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+
+    for (name, error) in [("from", "cannot read"), ("to", "cannot write")] {
+        let until = (chrono::Utc::now() + chrono::Duration::hours(1)).to_rfc3339();
+        let set = [
+            "cluster",
+            "config",
+            "set",
+            name,
+            "finance/out/pay",
+            "--until",
+            &until,
+        ];
+        site.expect(cluster, &set, 0, "");
+        site.expect(cluster, &["runs", "trigger", "--wait"], 1, error);
+        site.expect(cluster, &["cluster", "config", "unset", name], 0, "");
+    }
+}
+
+#[test]
+fn another_environment_is_another_owner() {
+    let teams = TwoTeams::isolated();
+    let TwoTeams {
+        cluster, ledger, ..
+    } = &teams;
+    let rejected = cluster.run(ledger.root(), &["apply"]);
+    assert!(super::errors(&rejected).contains("with `outputs` in `[env.dev]`"));
+
+    let manifest = "[env.dev]\noutputs = \"dev\"\n\n[env.prod]";
+    ledger.space.replace("Runi.toml", "[env.prod]", manifest);
+    cluster.text(ledger.root(), &["apply", "--wait"]);
+    wait_for_file(Path::new(&teams.path("finance/dev/out/pay.csv")), ROWS);
+
+    // The grant must be deployed to the environment of the dataset.
+    ledger.write(&[copy("peek", "out/pay.csv", "out/peek.csv")]);
+    ledger.declare("[readers]\n\"finance@dev\" = [\"*\"]");
+    let rejected = cluster.run(ledger.root(), &["apply"]);
+    assert!(super::errors(&rejected).contains("belongs to the herd `finance` in `prod`"));
+}
+
+#[test]
+fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there() {
+    let teams = TwoTeams::isolated();
+    let TwoTeams {
+        cluster,
+        site,
+        ledger,
+        ..
+    } = &teams;
+    let (pay, report) = (
+        teams.path("finance/out/pay.csv"),
+        teams.path("web/out/report.csv"),
+    );
+
+    site.write(&[follow("report", "in/rows.csv", "out/report.csv")]);
+    site.expect(cluster, &["plan"], 0, "no scenario in the cluster writes");
+
+    teams.grant("web = [\"out\"]");
+    site.write(&[follow("report", &pay, "out/report.csv")]);
+    site.declare("[readers]\nfinance = [\"*\"]");
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+
+    for rows in ["id,note\n7,x\n", "id,note\n8,y\n"] {
+        put(Path::new(&teams.path("finance/in/rows.csv")), rows);
+        ledger.expect(
+            cluster,
+            &["runs", "trigger", "bonus", "pay", "--wait"],
+            0,
+            "",
+        );
+        wait_for_file(Path::new(&report), rows);
+    }
+    let runs = [
+        "runs",
+        "--cluster",
+        "report",
+        "--env",
+        "prod",
+        "--format",
+        "json",
+    ];
+    let runs: Vec<serde_json::Value> =
+        serde_json::from_str(&cluster.text(site.root(), &runs)).unwrap();
+    let scheduled = runs.iter().filter(|run| run["startedBy"] == "its schedule");
+    assert_eq!(scheduled.count(), 2);
+
+    let contract = "contracts/row.contract";
+    for (old, new, reason) in [
+        (
+            "  note  string\n",
+            "",
+            "the column `note` is no longer written",
+        ),
+        (
+            "int64 ",
+            "string",
+            "`id` is now `string`, but `Row` expects `int64`",
+        ),
+        ("@required", "", "`id` can now be null"),
+    ] {
+        let original = ledger.space.text(contract);
+        ledger.space.replace(contract, old, new);
+        ledger.expect(cluster, &["plan"], 0, reason);
+        ledger.expect(cluster, &["plan"], 0, "breaks `report` of `site` in `prod`");
+        ledger.space.write(contract, original);
+    }
+
+    ledger
+        .space
+        .replace(contract, "string\n", "string\n  more  string\n");
+    let plan = cluster.text(ledger.root(), &["plan", "--env", "prod"]);
+    assert!(plan.contains("~ pay") && !plan.contains("breaks"), "{plan}");
+
+    ledger.write(&[copy("bonus", "in/rows.csv", "out/bonus.csv")]);
+    ledger.expect(cluster, &["plan"], 0, "it is no longer written");
+    ledger.write(&[follow("pay", &report, "out/pay.csv")]);
+    ledger.expect(cluster, &["plan"], 1, "would trigger each other forever");
+}
+
+#[test]
+fn runs_wait_for_the_disk_that_has_their_datasets() {
+    let load = "Scenario: load\n  @source(type=csv, path=\"in/${start}.csv\", contract=Row) as rows\n  \
+                @interval(day)\n  @sink(type=delta, path=\"out/all\", contract=Row, mode=append)\n";
+    let export = copy("export", "out/all", "out/all.csv").replacen("type=csv", "type=delta", 1);
+    let ledger = Team::new("ledger", "finance", &[load.to_owned(), export]);
+    let root = ledger.root();
+
+    let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for (disk, day) in disks.iter().flat_map(|disk| [(disk, 1), (disk, 2)]) {
+        let file = disk.path().join(format!("finance/in/2025-01-0{day}.csv"));
+        put(&file, &format!("id,note\n{day},a\n"));
+    }
+    let [first, second] = disks.each_ref().map(|disk| disk.path().to_str().unwrap());
+
+    let mut cluster = Cluster::new();
+    cluster.add("one", root, &[SERVER, &["--data-root", first]].concat());
+    cluster.run(root, &["apply", "--wait"]);
+    let trigger = |day| ["runs", "trigger", "load+", "--start", day, "--end", day];
+    cluster.text(root, &[&trigger("2025-01-01")[..], &["--wait"]].concat());
+
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
+    let agent = [
+        "cluster",
+        "agent",
+        "--join",
+        token.trim(),
+        "--data-root",
+        second,
+    ];
+    cluster.add("two", root, &agent);
+    cluster.text(root, &["cluster", "drain", "one", "--wait"]);
+    cluster.text(root, &trigger("2025-01-02"));
+    cluster.wait_for(root, &["runs", "ps"], |text| {
+        text.contains(&format!("`{first}` on `one`"))
+    });
+
+    let copied = std::process::Command::new("cp")
+        .args(["-a", &format!("{first}/."), second])
+        .status();
+    assert!(copied.unwrap().success());
+
+    let export = disks[1].path().join("finance/out/all.csv");
+    let start = Instant::now();
+    while std::fs::read_to_string(&export).unwrap().lines().count() < 3 {
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "{}",
+            cluster.text(root, &["runs", "ps"])
+        );
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

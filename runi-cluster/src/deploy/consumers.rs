@@ -1,0 +1,194 @@
+//! Finds the scenarios of other deployments that a change breaks. `runi diff` does this within a
+//! repository.
+
+use super::artifacts::ArtifactStore;
+use super::datasets::Dataset;
+use super::deployment::Deployment;
+use super::ownership::DatasetChange;
+use crate::store::keys::HerdId;
+use crate::util::blocking;
+use runi_api::v1::BrokenConsumer;
+use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::ir::{Pipeline, SinkColumn};
+use runi_model::types::widens;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tonic::Status;
+
+/// A scenario of another deployment that reads a dataset of the changed one.
+struct Consumer<'c> {
+    deployment: &'c Deployment,
+    scenario: &'c str,
+    herd: HerdId,
+    dataset: &'c Arc<Dataset>,
+}
+
+/// Opens each artifact at most once.
+struct PipelineCache<'a> {
+    artifacts: &'a ArtifactStore,
+    /// By digest and environment.
+    opened: BTreeMap<(String, String), Vec<Arc<Pipeline>>>,
+}
+
+impl PipelineCache<'_> {
+    async fn get(
+        &mut self,
+        of: &Deployment,
+        scenario: &str,
+    ) -> Result<Option<Arc<Pipeline>>, Status> {
+        let key = (of.artifact.clone(), of.environment.clone());
+        if !self.opened.contains_key(&key) {
+            let (artifact, _directory) = self.artifacts.open(&of.artifact).await?;
+            let environment = of.environment.clone();
+            let read = move || {
+                let pipelines = artifact.plan(&environment);
+                pipelines.map_err(|error| Status::internal(error.to_string()))
+            };
+            let pipelines = blocking(read).await?.into_iter().flatten();
+            self.opened
+                .insert(key.clone(), pipelines.map(Arc::new).collect());
+        }
+
+        let mut pipelines = self.opened.get(&key).into_iter().flatten();
+        Ok(pipelines.find(|it| it.slug == scenario).cloned())
+    }
+
+    async fn columns(&mut self, dataset: &Dataset) -> Result<Vec<SinkColumn>, Status> {
+        let pipeline = self.get(&dataset.deployment, &dataset.scenario).await?;
+        let mut sinks = pipeline.iter().flat_map(|pipeline| &pipeline.sinks);
+        let sink = sinks.find(|sink| sink.name == dataset.sink);
+        Ok(sink.map(|sink| sink.columns.clone()).unwrap_or_default())
+    }
+}
+
+impl DatasetChange {
+    pub(crate) async fn broken_consumers(
+        &self,
+        artifacts: &ArtifactStore,
+    ) -> Result<Vec<BrokenConsumer>, Status> {
+        let opened = BTreeMap::new();
+        let mut pipelines = PipelineCache { artifacts, opened };
+
+        let mut broken = Vec::new();
+        for consumer in self.consumers() {
+            for reason in self.reasons(&consumer, &mut pipelines).await? {
+                let found = BrokenConsumer {
+                    workspace: consumer.deployment.workspace.clone(),
+                    environment: consumer.deployment.environment.clone(),
+                    scenario: consumer.scenario.to_owned(),
+                    herd: consumer.herd.name().to_owned(),
+                    dataset: consumer.dataset.declared.to_string(),
+                    reason,
+                };
+                if !broken.contains(&found) {
+                    broken.push(found);
+                }
+            }
+        }
+        Ok(broken)
+    }
+
+    fn consumers(&self) -> Vec<Consumer<'_>> {
+        let id = self.desired.id();
+        let others = self.before.sources.deployments.values();
+
+        let mut consumers = Vec::new();
+        for deployment in others.filter(|deployment| deployment.id() != id) {
+            for (scenario, deployed) in &deployment.scenarios {
+                let herd = deployment.herd(&deployed.herd);
+                for dataset in self.before.read_by(&herd, deployed) {
+                    if dataset.deployment.id() == id && self.before.may_read(&herd, dataset) {
+                        consumers.push(Consumer {
+                            deployment,
+                            scenario,
+                            herd: herd.clone(),
+                            dataset,
+                        });
+                    }
+                }
+            }
+        }
+        consumers
+    }
+
+    async fn reasons(
+        &self,
+        consumer: &Consumer<'_>,
+        pipelines: &mut PipelineCache<'_>,
+    ) -> Result<Vec<String>, Status> {
+        let old = consumer.dataset;
+        let mut candidates = self.after.overlapping(&old.resolved);
+        candidates.retain(|it| it.resolved == old.resolved);
+        // Several sinks can write to the same table.
+        let new = candidates
+            .iter()
+            .min_by_key(|it| (it.scenario != old.scenario, it.sink != old.sink));
+
+        let Some(new) = new else {
+            return Ok(vec!["it is no longer written".to_owned()]);
+        };
+        if !self.after.may_read(&consumer.herd, new) {
+            return Ok(vec!["its read grant is removed".to_owned()]);
+        }
+        if new.deployment.scenarios.get(&new.scenario)
+            == old.deployment.scenarios.get(&old.scenario)
+        {
+            return Ok(Vec::new());
+        }
+
+        let (before, after) = (pipelines.columns(old).await?, pipelines.columns(new).await?);
+        let reader = pipelines
+            .get(consumer.deployment, consumer.scenario)
+            .await?;
+
+        let mut reasons = Vec::new();
+        for (_, source) in reader.iter().flat_map(|reader| reader.sources()) {
+            let location = self.before.resolve(&consumer.herd, &source.location.path);
+            if let Some(binding) = source
+                .contract
+                .as_ref()
+                .filter(|_| location.overlaps(&old.resolved))
+            {
+                let contract = &binding.contract;
+                reasons.extend(&mismatches(contract, &after) - &mismatches(contract, &before));
+            }
+        }
+        Ok(reasons)
+    }
+}
+
+/// What a consumer's contract expects, but does not get from these columns.
+fn mismatches(contract: &Contract, columns: &[SinkColumn]) -> BTreeSet<String> {
+    let named = |name: &str| columns.iter().find(|column| column.name == name);
+    let column_of = |field: &Field| {
+        let mut aliases = contract.renamed.iter().filter(|it| it.to == field.name);
+        named(&field.name).or_else(|| aliases.find_map(|alias| named(&alias.from)))
+    };
+
+    let mismatch = |field: &Field| match column_of(field) {
+        None => Some(format!("the column `{}` is no longer written", field.name)),
+        Some(SinkColumn { name, ty, .. }) if !widens(ty, &field.ty) => Some(format!(
+            "the column `{name}` is now `{ty}`, but `{}` expects `{}`",
+            contract.name, field.ty
+        )),
+        Some(column) => (column.nullable && field.is_required()).then(|| {
+            format!(
+                "the column `{}` can now be null, but `{}` requires a value",
+                column.name, contract.name
+            )
+        }),
+    };
+    let mut found: BTreeSet<String> = contract.fields.iter().filter_map(mismatch).collect();
+
+    if contract.drift.extra == OnFail::Fail {
+        let expected: Vec<&SinkColumn> = contract.fields.iter().filter_map(column_of).collect();
+        let extra = columns.iter().filter(|column| !expected.contains(column));
+        found.extend(extra.map(|column| {
+            format!(
+                "`{}` does not allow the new column `{}`",
+                contract.name, column.name
+            )
+        }));
+    }
+    found
+}

@@ -1,0 +1,333 @@
+//! The datasets of all deployments, with their owners.
+//!
+//! A dataset is the location of a sink. The herd that writes it owns it, within one environment. All
+//! of this is derived from the deployments, so nothing has to be kept in sync.
+
+use super::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
+use super::storage::{HerdStorage, PinnedDirectory, STORAGE};
+use crate::auth::herds::{DeployedHerd, deployed_herds};
+use crate::store::keys::{EnvironmentId, HerdId};
+use crate::store::{Barn, BarnError};
+use runi_api::v1::ForeignDataset;
+use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to};
+use runi_model::location_pattern::LocationPattern;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(crate) struct Dataset {
+    pub owner: HerdId,
+    pub deployment: Arc<Deployment>,
+    pub scenario: String,
+    pub sink: String,
+    /// As the scenario names it.
+    pub declared: LocationPattern,
+    /// After the environment's `outputs` setting is applied. It may be relative.
+    pub location: LocationPattern,
+    /// Absolute, unless no agent has a directory for the owner.
+    pub resolved: LocationPattern,
+}
+
+/// A scenario with `after=inputs` that reads a dataset of another deployment.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub deployment: EnvironmentId,
+    pub scenario: String,
+    pub dataset: Arc<Dataset>,
+}
+
+/// The directory against which a herd's relative paths resolve.
+#[derive(Debug)]
+struct WorkingDirectory {
+    path: String,
+    is_private: bool,
+}
+
+impl WorkingDirectory {
+    fn among(herd: &str, directories: &[DataDirectory]) -> Option<Self> {
+        let (path, directory) = available_to(herd, directories).into_iter().next()?;
+        Some(Self {
+            path: path.display().to_string(),
+            is_private: directory.scope != DirectoryScope::Shared,
+        })
+    }
+}
+
+/// What a [`DatasetIndex`] is derived from.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DatasetSources {
+    pub deployments: BTreeMap<EnvironmentId, Arc<Deployment>>,
+    pub herds: BTreeMap<HerdId, DeployedHerd>,
+    /// With their revisions.
+    pub storage: BTreeMap<HerdId, (HerdStorage, u64)>,
+    /// The data directories of the connected agents.
+    pub layouts: Vec<Vec<DataDirectory>>,
+}
+
+impl DatasetSources {
+    pub(crate) fn load(barn: &Barn, layouts: Vec<Vec<DataDirectory>>) -> Result<Self, BarnError> {
+        let mut storage = BTreeMap::new();
+        for row in STORAGE.rows(barn)? {
+            let pinned = row.decode()?;
+            storage.insert(pinned.herd.clone(), (pinned, row.revision));
+        }
+
+        let deployments = DEPLOYMENTS.values(barn)?.into_iter();
+        Ok(Self {
+            deployments: deployments.map(|it| (it.id(), Arc::new(it))).collect(),
+            herds: deployed_herds(barn)?,
+            storage,
+            layouts,
+        })
+    }
+
+    /// Where the herd has written, or else where it would write. The directories that other herds
+    /// have pinned stand in for agents that are not connected.
+    fn working_directory(&self, herd: &HerdId) -> Option<WorkingDirectory> {
+        fn working((storage, _): &(HerdStorage, u64)) -> Option<&[DataDirectory]> {
+            let pinned = storage.directories.iter().find(|it| it.is_working)?;
+            Some(std::slice::from_ref(&pinned.directory))
+        }
+
+        let own = self.storage.get(herd).and_then(working).into_iter();
+        own.chain(self.layouts.iter().map(Vec::as_slice))
+            .chain(self.storage.values().filter_map(working))
+            .find_map(|directories| WorkingDirectory::among(herd.name(), directories))
+    }
+}
+
+/// Answers who owns a location, and who may read it.
+#[derive(Debug, Default)]
+pub(crate) struct DatasetIndex {
+    pub sources: DatasetSources,
+    pub subscriptions: Vec<Subscription>,
+    working_directories: BTreeMap<HerdId, WorkingDirectory>,
+    /// By the literal prefix of their resolved locations.
+    by_prefix: BTreeMap<LocationPattern, Vec<Arc<Dataset>>>,
+    by_owner: BTreeMap<HerdId, Vec<Arc<Dataset>>>,
+}
+
+impl DatasetIndex {
+    pub(crate) fn new(sources: DatasetSources) -> Self {
+        let deployments: Vec<Arc<Deployment>> = sources.deployments.values().cloned().collect();
+        let herds = deployments.iter().flat_map(|deployment| deployment.herds());
+        let mut index = Self {
+            working_directories: herds
+                .filter_map(|herd| Some((herd.clone(), sources.working_directory(&herd)?)))
+                .collect(),
+            sources,
+            ..Self::default()
+        };
+
+        for deployment in &deployments {
+            index.add_datasets(deployment);
+        }
+        for deployment in &deployments {
+            index.add_subscriptions(deployment);
+        }
+        index
+    }
+
+    fn add_datasets(&mut self, deployment: &Arc<Deployment>) {
+        for (name, deployed) in &deployment.scenarios {
+            let owner = deployment.herd(&deployed.herd);
+            for output in &deployed.outputs {
+                let dataset = Arc::new(Dataset {
+                    owner: owner.clone(),
+                    deployment: Arc::clone(deployment),
+                    scenario: name.clone(),
+                    sink: output.sink.clone(),
+                    declared: LocationPattern::new(&output.declared),
+                    location: LocationPattern::new(&output.location),
+                    resolved: self.resolve(&owner, &output.location),
+                });
+
+                let siblings = self.by_prefix.entry(dataset.resolved.literal_prefix());
+                siblings.or_default().push(Arc::clone(&dataset));
+                self.by_owner
+                    .entry(owner.clone())
+                    .or_default()
+                    .push(dataset);
+            }
+        }
+    }
+
+    fn add_subscriptions(&mut self, deployment: &Deployment) {
+        let id = deployment.id();
+        for (name, deployed) in &deployment.scenarios {
+            if !deployed.follows_inputs() {
+                continue;
+            }
+
+            let reader = deployment.herd(&deployed.herd);
+            let read = self.read_by(&reader, deployed);
+            let foreign = read.filter(|it| it.deployment.id() != id && self.may_read(&reader, it));
+            let subscription = |dataset: &Arc<Dataset>| Subscription {
+                deployment: id.clone(),
+                scenario: name.clone(),
+                dataset: Arc::clone(dataset),
+            };
+
+            let found: Vec<Subscription> = foreign.map(subscription).collect();
+            self.subscriptions.extend(found);
+        }
+    }
+
+    /// A location that a herd uses, as other herds would have to name it.
+    pub(crate) fn resolve(&self, herd: &HerdId, location: &str) -> LocationPattern {
+        let location = LocationPattern::new(location);
+        match self.working_directories.get(herd) {
+            Some(directory) => location.resolve(&directory.path),
+            None => location,
+        }
+    }
+
+    pub(crate) fn owned_by(&self, herd: &HerdId) -> &[Arc<Dataset>] {
+        self.by_owner
+            .get(herd)
+            .map(Vec::as_slice)
+            .unwrap_or_default()
+    }
+
+    /// The datasets that may share a file with a resolved location.
+    pub(crate) fn overlapping(&self, location: &LocationPattern) -> Vec<&Arc<Dataset>> {
+        let prefix = location.literal_prefix();
+        let above = std::iter::successors(prefix.parent(), LocationPattern::parent)
+            .filter_map(|parent| self.by_prefix.get(&parent));
+        let below = self
+            .by_prefix
+            .range(&prefix..)
+            .take_while(|(key, _)| prefix.contains(key))
+            .map(|(_, datasets)| datasets);
+
+        let candidates = above.chain(below).flatten();
+        candidates
+            .filter(|it| it.resolved.overlaps(location))
+            .collect()
+    }
+
+    /// The datasets that a scenario of `reader` reads, whether or not it may.
+    pub(crate) fn read_by(
+        &self,
+        reader: &HerdId,
+        scenario: &DeployedScenario,
+    ) -> impl Iterator<Item = &Arc<Dataset>> {
+        let inputs = scenario.inputs.iter();
+        inputs.flat_map(move |input| self.overlapping(&self.resolve(reader, input)))
+    }
+
+    /// Another herd in whose private data directory a resolved location is.
+    pub(crate) fn other_tenant(
+        &self,
+        herd: &HerdId,
+        location: &LocationPattern,
+    ) -> Option<&HerdId> {
+        let is_inside = |directory: &WorkingDirectory| {
+            directory.is_private && LocationPattern::new(&directory.path).contains(location)
+        };
+        if self.working_directories.get(herd).is_some_and(is_inside) || !location.is_local() {
+            return None;
+        }
+
+        let mut directories = self.working_directories.iter();
+        let found = directories.find(|(id, it)| id.name() != herd.name() && is_inside(it));
+        found.map(|(id, _)| id)
+    }
+
+    pub(crate) fn may_read(&self, reader: &HerdId, dataset: &Dataset) -> bool {
+        let owner = &dataset.owner;
+        let herd = |id| {
+            self.sources
+                .herds
+                .get(id)
+                .filter(|it| it.declared.is_some())
+        };
+        let covers = |granted: &str| {
+            let pattern = LocationPattern::new(granted);
+            granted == "*"
+                || pattern.contains(&dataset.declared)
+                || pattern.contains(&dataset.location)
+        };
+
+        match herd(owner) {
+            _ if reader == owner => true,
+            Some(declared) => declared
+                .readable_by(reader, owner.environment())
+                .any(covers),
+            // A herd without a file has no roles, so only administrators control it.
+            None => reader.name() == owner.name() && herd(reader).is_none(),
+        }
+    }
+
+    /// The pinned directories of the local datasets that a scenario writes or reads. `own` is the
+    /// storage of its herd.
+    pub(crate) fn required_storage(
+        &self,
+        own: &HerdStorage,
+        scenario: &DeployedScenario,
+    ) -> Vec<PinnedDirectory> {
+        let outputs = scenario.outputs.iter();
+        let written =
+            outputs.filter_map(|it| own.directory_of(&LocationPattern::new(&it.location)));
+        let read = self.read_by(&own.herd, scenario).filter_map(|dataset| {
+            let (storage, _) = self.sources.storage.get(&dataset.owner)?;
+            storage.directory_of(&dataset.location)
+        });
+
+        let mut required = Vec::new();
+        for directory in written.chain(read) {
+            if !required.contains(directory) {
+                required.push(directory.clone());
+            }
+        }
+        required
+    }
+
+    /// The datasets of others that a run of `herd` can reach on an agent with `directories`: those in
+    /// the herd's directories, and those at the `used` locations. `None` stands for any location.
+    pub(crate) fn foreign_to(
+        &self,
+        herd: &HerdId,
+        used: Option<Vec<&str>>,
+        directories: &[DataDirectory],
+    ) -> Vec<ForeignDataset> {
+        let own = available_to(herd.name(), directories).into_iter();
+        let own: Vec<String> = own.map(|(path, _)| path.display().to_string()).collect();
+        let root = own.first().map_or("", String::as_str);
+        let reach: Option<Vec<LocationPattern>> = used.map(|used| {
+            let locations = own.iter().map(String::as_str).chain(used);
+            locations
+                .map(|it| LocationPattern::new(it).resolve(root))
+                .collect()
+        });
+        let is_within_reach = |location: &LocationPattern| {
+            let reach = reach.as_ref();
+            reach.is_none_or(|reach| reach.iter().any(|it| it.overlaps(location)))
+        };
+
+        let mut foreign = Vec::new();
+        for (owner, datasets) in self.by_owner.iter().filter(|(owner, _)| *owner != herd) {
+            let local = WorkingDirectory::among(owner.name(), directories);
+            let root = local.as_ref().or(self.working_directories.get(owner));
+            let root = root.map_or("", |directory| &directory.path);
+
+            // Most herds have only relative paths, in a directory that is out of reach.
+            let is_near = !root.is_empty() && is_within_reach(&LocationPattern::new(root));
+            for dataset in datasets
+                .iter()
+                .filter(|it| is_near || !it.location.is_relative())
+            {
+                let location = dataset.location.resolve(root);
+                if is_within_reach(&location) {
+                    foreign.push(ForeignDataset {
+                        location: location.to_string(),
+                        herd: owner.name().to_owned(),
+                        environment: owner.environment().to_owned(),
+                        is_readable: self.may_read(herd, dataset),
+                    });
+                }
+            }
+        }
+        foreign
+    }
+}

@@ -1,0 +1,241 @@
+//! Compares the locations of sources and sinks without listing any files.
+
+use std::fmt;
+
+/// A path or URL that may contain globs, `${start}` and `${end}`. It stands for everything that it
+/// matches, and for everything below that.
+///
+/// ```
+/// use runi_model::location_pattern::LocationPattern;
+///
+/// let daily = LocationPattern::new("out/day-${start}.csv");
+/// assert!(daily.overlaps(&LocationPattern::new("out/*.csv")));
+/// assert!(!daily.overlaps(&LocationPattern::new("out/*.json")));
+/// assert!(LocationPattern::new("out").contains(&daily));
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LocationPattern {
+    /// `/`, a scheme such as `s3://`, or empty for a relative path.
+    root: String,
+    segments: Vec<String>,
+}
+
+impl LocationPattern {
+    /// Resolves `.` and `..` lexically.
+    #[must_use]
+    pub fn new(location: &str) -> Self {
+        let (root, path) = match crate::ir::scheme(location).and(location.split_once("://")) {
+            Some((scheme, path)) => (format!("{}://", scheme.trim().to_ascii_lowercase()), path),
+            None if location.starts_with('/') => ("/".to_owned(), location),
+            None => (String::new(), location),
+        };
+
+        let mut segments: Vec<String> = Vec::new();
+        for segment in path.split('/').filter(|it| !matches!(*it, "" | ".")) {
+            if segment == ".." && segments.last().is_some_and(|last| last != "..") {
+                segments.pop();
+            } else if segment != ".." || root.is_empty() {
+                segments.push(segment.to_owned());
+            }
+        }
+        Self { root, segments }
+    }
+
+    #[must_use]
+    pub fn is_relative(&self) -> bool {
+        self.root.is_empty()
+    }
+
+    /// Whether this is a path, and not a URL.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.is_relative() || self.root == "/"
+    }
+
+    /// Resolves a relative path against `directory`.
+    #[must_use]
+    pub fn resolve(&self, directory: &str) -> Self {
+        if self.is_relative() {
+            Self::new(&format!("{directory}/{self}"))
+        } else {
+            self.clone()
+        }
+    }
+
+    /// The segments before the first one with a wildcard.
+    #[must_use]
+    pub fn literal_prefix(&self) -> Self {
+        let literal = self.segments.iter().take_while(|it| affixes(it).is_none());
+        Self {
+            root: self.root.clone(),
+            segments: literal.cloned().collect(),
+        }
+    }
+
+    /// `None` for a root.
+    #[must_use]
+    pub fn parent(&self) -> Option<Self> {
+        let (_, segments) = self.segments.split_last()?;
+        Some(Self {
+            root: self.root.clone(),
+            segments: segments.to_vec(),
+        })
+    }
+
+    /// Whether both may refer to the same file. The answer errs on the side of `true`: only the text
+    /// before the first wildcard of a segment and after its last one is compared.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let pairs = self.segments.iter().zip(&other.segments);
+        self.root == other.root
+            && pairs
+                .take_while(|(own, other)| !spans_segments(own) && !spans_segments(other))
+                .all(|(own, other)| segments_overlap(own, other))
+    }
+
+    /// Whether everything that `other` refers to is at or below this location. Only `*`, `${start}`
+    /// and `${end}` match here, so the answer errs on the side of `false`.
+    #[must_use]
+    pub fn contains(&self, other: &Self) -> bool {
+        let mut pairs = self.segments.iter().zip(&other.segments);
+        self.root == other.root
+            && self.segments.len() <= other.segments.len()
+            && pairs.all(|(own, other)| own == other || segment_contains(own, other))
+    }
+}
+
+impl fmt::Display for LocationPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.root, self.segments.join("/"))
+    }
+}
+
+/// The text before the first wildcard and after the last one. `None` for a literal segment.
+fn affixes(segment: &str) -> Option<(&str, &str)> {
+    let (prefix, _) = segment.split_once(['*', '?', '[', '{', '\\'])?;
+    let (_, suffix) = segment
+        .rsplit_once(['*', '?', ']', '}', '\\'])
+        .unwrap_or_default();
+    Some((prefix.strip_suffix('$').unwrap_or(prefix), suffix))
+}
+
+/// Whether a segment can match a `/`: it has `**`, or opens a group that a later segment closes.
+fn spans_segments(segment: &str) -> bool {
+    let is_open = |open, close| segment.matches(open).count() > segment.matches(close).count();
+    segment.contains("**") || is_open('{', '}') || is_open('[', ']')
+}
+
+fn segments_overlap(left: &str, right: &str) -> bool {
+    let matches =
+        |(prefix, suffix), literal: &str| literal.starts_with(prefix) && literal.ends_with(suffix);
+
+    match (affixes(left), affixes(right)) {
+        (None, None) => left == right,
+        (Some(pattern), None) => matches(pattern, right),
+        (None, Some(pattern)) => matches(pattern, left),
+        (Some(left), Some(right)) => {
+            (left.0.starts_with(right.0) || right.0.starts_with(left.0))
+                && (left.1.ends_with(right.1) || right.1.ends_with(left.1))
+        }
+    }
+}
+
+fn segment_contains(outer: &str, inner: &str) -> bool {
+    let outer = outer.replace("${start}", "*").replace("${end}", "*");
+    let (mut parts, mut rest) = (outer.split('*'), inner);
+    let (Some(prefix), Some(suffix)) = (parts.next(), parts.next_back()) else {
+        return false;
+    };
+
+    let (inner_prefix, inner_suffix) = affixes(inner).unwrap_or((inner, inner));
+    let has_middle = parts.all(|part| {
+        rest.split_once(part)
+            .map(|(_, after)| rest = after)
+            .is_some()
+    });
+    !spans_segments(inner)
+        && inner_prefix.starts_with(prefix)
+        && inner_suffix.ends_with(suffix)
+        && has_middle
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::glob::{matcher, parents};
+
+    #[test]
+    fn spellings_of_a_location_are_equal() {
+        for (written, normal) in [
+            ("./out//a/", "out/a"),
+            ("out/x/../a", "out/a"),
+            ("../../a", "../../a"),
+            ("/srv/../../a", "/a"),
+            ("S3://lake/a/", "s3://lake/a"),
+        ] {
+            assert_eq!(LocationPattern::new(written).to_string(), normal);
+        }
+
+        let resolved = LocationPattern::new("../finance/a").resolve("/srv/web");
+        assert_eq!(resolved.to_string(), "/srv/finance/a");
+    }
+
+    #[test]
+    fn unrelated_locations_do_not_overlap() {
+        for (left, right) in [
+            ("out/a", "out/ab"),
+            ("out/a", "/out/a"),
+            ("s3://lake/a", "gs://lake/a"),
+            ("out/*.csv", "out/a.json"),
+            ("out/a-${start}.csv", "out/b-${start}.csv"),
+            ("in/**/*.csv", "out/a.csv"),
+        ] {
+            let [left, right] = [left, right].map(LocationPattern::new);
+            assert!(!left.overlaps(&right) && !right.overlaps(&left), "{left}");
+        }
+    }
+
+    /// The glob matcher that reads files is the oracle.
+    #[test]
+    fn comparisons_agree_with_the_files_that_patterns_match() {
+        let names = ["a", "b", "ab", "a.c", "ba.c"];
+        let mut files: Vec<String> = Vec::new();
+        for (x, y) in names.iter().flat_map(|x| names.map(|y| (x, y))) {
+            files.extend(names.map(|z| format!("{x}/{y}/{z}")));
+        }
+
+        let segments = [
+            "a", "ab", "*", "a*", "*.c", "*a*", "?", "[ab]", "{a,ab}", "{b/a,ab}", "**",
+        ];
+        let mut patterns: Vec<String> = segments.map(str::to_owned).into();
+        for first in segments {
+            patterns.extend(segments.map(|second| format!("{first}/{second}")));
+        }
+
+        let matched = |pattern: &String| -> Vec<bool> {
+            let glob = matcher(pattern).unwrap();
+            let is_match =
+                |file: &String| glob.is_match(file) || parents(file).any(|it| glob.is_match(it));
+            files.iter().map(is_match).collect()
+        };
+        let all: Vec<_> = patterns
+            .iter()
+            .map(|pattern| (LocationPattern::new(pattern), matched(pattern)))
+            .collect();
+
+        for (outer, outer_files) in &all {
+            for (inner, inner_files) in &all {
+                let pairs = || outer_files.iter().zip(inner_files);
+                if pairs().any(|(left, right)| *left && *right) {
+                    assert!(outer.overlaps(inner), "{outer} {inner}");
+                }
+                if outer.contains(inner) {
+                    assert!(
+                        pairs().all(|(outer, inner)| *outer || !inner),
+                        "{outer} {inner}"
+                    );
+                }
+            }
+        }
+    }
+}
