@@ -221,8 +221,9 @@ fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {
         .ok_or(io::ErrorKind::NotFound)?;
     let own = Path::new(MOUNT).join(group.trim_start_matches('/'));
 
-    // A v2 cgroup with processes cannot delegate controllers, so move this process to a leaf.
-    if group != "/" {
+    // A v2 cgroup with processes cannot delegate controllers, so move this process to a leaf. Only the
+    // host's root has no type; in a cgroup namespace, `/` is an ordinary cgroup.
+    if own.join("cgroup.type").exists() {
         let agent = own.join("runi-agent");
         std::fs::create_dir_all(&agent)?;
         std::fs::write(agent.join("cgroup.procs"), "0")?;

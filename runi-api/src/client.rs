@@ -3,6 +3,7 @@
 use crate::MAX_MESSAGE;
 use crate::v1::agents_client::AgentsClient;
 use crate::v1::cluster_client::ClusterClient;
+use rustls::RootCertStore;
 use std::fmt;
 use std::time::Duration;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -120,7 +121,7 @@ pub fn secure_channel(address: &str, ca_certificate: &str) -> Result<Channel, Er
         .ca_certificate(Certificate::from_pem(ca_certificate))
         .timeout(HANDSHAKE_TIMEOUT);
     let (url, tls) = if is_url(address) {
-        (address.to_owned(), tls.with_native_roots())
+        (address.to_owned(), tls.trust_anchors(system_roots().roots))
     } else {
         (format!("https://{address}"), tls.domain_name(SERVER_NAME))
     };
@@ -131,4 +132,12 @@ pub fn secure_channel(address: &str, ca_certificate: &str) -> Result<Channel, Er
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5))
         .connect_lazy())
+}
+
+/// The system's CAs, if it has any. Tonic's `tls-native-roots` feature would make every client in the
+/// process fail without them, such as those of executors in a slice.
+fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
 }

@@ -22,6 +22,7 @@ const GLOBAL_FLAGS: &[(&str, &[&str])] = &[
     ("cluster auth restore", &["--env"]),
     ("cluster auth token", &["--env"]),
     ("cluster catalog", &["--env"]),
+    ("cluster check-plans", &["--env"]),
     ("cluster config list", &["--env"]),
     ("cluster config set", &["--env"]),
     ("cluster config unset", &["--env"]),
@@ -321,8 +322,8 @@ mod tests {
     fn ignored_flags_are_usage_errors() {
         for (line, message) in [
             (
-                "cluster secret set a/b --env prod",
-                "`--env` has no effect on `runi cluster secret set`",
+                "cluster drain one --env prod",
+                "`--env` has no effect on `runi cluster drain`",
             ),
             ("--env prod build", "`--env` has no effect on `runi build`"),
             ("diff --var a=1", "`--var` has no effect on `runi diff`"),

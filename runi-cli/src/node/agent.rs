@@ -235,6 +235,26 @@ impl ServerConnector for StoredServers {
     }
 }
 
+/// The lowest memory limit of this process's cgroups and their ancestors, as in a container.
+fn cgroup_memory_limit() -> Option<u64> {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+
+    let mut limits = Vec::new();
+    for line in groups.lines() {
+        let (hierarchy, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let limit = std::fs::read_to_string(Path::new(hierarchy).join(group).join(file));
+            limits.extend(limit.ok().and_then(|text| text.trim().parse::<u64>().ok()));
+        }
+    }
+    limits.into_iter().min()
+}
+
 /// All cores, and three quarters of the memory.
 fn capacity() -> Resources {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
@@ -248,6 +268,7 @@ fn capacity() -> Resources {
     });
     // Assume 8 GiB on systems without `/proc/meminfo`.
     let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
+    let memory = memory.min(cgroup_memory_limit().unwrap_or(u64::MAX));
     Resources {
         cpu_milli: cores * 1000,
         memory: memory / 4 * 3,

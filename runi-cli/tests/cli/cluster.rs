@@ -377,6 +377,7 @@ fn program(path: &Path, home: &Path) -> Command {
         .env_remove("RUNI_CLUSTER")
         // It names the first administrator, and could collide with the accounts of a test.
         .env_remove("USER")
+        .env("RUNI_KEY_PASSPHRASE", "correct horse")
         .env("NO_COLOR", "1");
     command
 }

@@ -48,9 +48,9 @@ impl Sandbox {
         arguments: Vec<String>,
     ) -> Result<Vec<u8>, Status> {
         let (_, launch) = self.ready()?;
-        launch(inputs.to_owned(), arguments)
-            .await
-            .map_err(|error| Status::failed_precondition(error.to_string()))
+        launch(inputs.to_owned(), arguments).await.map_err(|error| {
+            Status::failed_precondition(error.to_string().trim_start_matches("error: "))
+        })
     }
 
     /// Recompiles the workspace in an archive, and rejects it if the plans differ.

@@ -37,6 +37,15 @@ impl Barn {
         *self.disk.is_full.borrow() && !self.is_leader()
     }
 
+    /// Whether `server` and a majority of the voters have answered the last poll.
+    pub(super) fn reaches_quorum_with(&self, server: u64) -> bool {
+        let voters = self.voters();
+        let statuses = self.disk_statuses();
+        let is_reachable = |id: &u64| statuses.get(id) != Some(&DiskStatus::Unreachable);
+        is_reachable(&server)
+            && voters.iter().filter(|id| is_reachable(id)).count() * 2 > voters.len()
+    }
+
     /// Watches whether this server's disk is full.
     pub(crate) fn is_full(&self) -> watch::Receiver<bool> {
         self.disk.is_full.subscribe()

@@ -498,7 +498,9 @@ impl Barn {
     /// Whether this server leads a quorum, or follows a leader.
     pub(crate) fn has_leader(&self) -> bool {
         let servers = self.servers();
-        self.is_leader() || servers.leader.is_some_and(|leader| leader != servers.own)
+        // With pre-voting, a follower that is cut off keeps its last leader.
+        let follows = |leader| leader != servers.own && self.reaches_quorum_with(leader);
+        self.is_leader() || servers.leader.is_some_and(follows)
     }
 
     /// Whether this server leads a quorum.

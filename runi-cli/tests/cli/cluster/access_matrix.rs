@@ -53,13 +53,14 @@ enum Rule {
     /// Any account. The answer is about the caller, or is filtered.
     Authenticated,
     Needs(Permission),
+    NeedsBoth(Permission, Permission),
     /// Succeeds for anybody, but shows a target only with the permission.
     Lists(Permission),
 }
 
 /// The rule and the request of a call. Requests leave the state unchanged, or are idempotent.
 fn describe(call: &str, target: &Target) -> (Rule, Value) {
-    use Rule::{Administrator, Authenticated, Lists, Needs};
+    use Rule::{Administrator, Authenticated, Lists, Needs, NeedsBoth};
     let Target {
         workspace,
         herd,
@@ -84,7 +85,7 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
     let annotation = json!({"id": dataset, "name": "note"});
 
     match call {
-        "GetRun" | "ExplainRun" | "GetJob" => (Needs(ReadRuns), of_run),
+        "GetRun" | "ExplainRun" => (Needs(ReadRuns), of_run),
         "ReadLog" => (Needs(ReadLogs), of_run),
         "CancelRun" => (Needs(CancelRuns), of_run),
         "StartRuns" => (Needs(StartRuns), deployment(json!({}))),
@@ -96,7 +97,8 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
             let erasure = json!({"herd": herd, "contract": "Row", "field": "id", "value": "1"});
             (Needs(EraseRows), deployment(json!({"erasure": erasure})))
         }
-        "ListReleases" | "ListOverrides" => (Needs(ReadRuns), deployment(json!({}))),
+        "ListReleases" => (Needs(ReadRuns), deployment(json!({}))),
+        "GetJob" => (Authenticated, of_run),
         "MakePlan" => (
             Needs(ReadRuns),
             json!({"artifact": target.plan["artifact"], "environment": environment}),
@@ -130,12 +132,13 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
         "RestoreSecret" => (Needs(WriteSecrets), secret("spare", json!({"version": 1}))),
         "ListSecrets" => (Lists(ReadSecrets), json!({"environment": environment})),
 
-        "GetDataset" | "ListDatasetRuns" => (Needs(ReadCatalog), of_dataset),
+        "GetDataset" => (Needs(ReadCatalog), of_dataset),
+        "ListDatasetRuns" => (NeedsBoth(ReadCatalog, ReadRuns), of_dataset),
         "SetAnnotation" => (
-            Needs(WriteAnnotations),
+            NeedsBoth(ReadCatalog, WriteAnnotations),
             merged(annotation, json!({"text": "a"})),
         ),
-        "RemoveAnnotation" => (Needs(WriteAnnotations), annotation),
+        "RemoveAnnotation" => (NeedsBoth(ReadCatalog, WriteAnnotations), annotation),
         "ListDatasets" => (Lists(ReadCatalog), json!({})),
         "ListRuns" => (Lists(ReadRuns), json!({"pageSize": 1000})),
 
@@ -149,7 +152,9 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
             Authenticated,
             json!({"herd": herd, "environment": environment}),
         ),
-        "SyncRepository" | "RemoveRepository" => (Authenticated, deployment(json!({}))),
+        "SyncRepository" | "RemoveRepository" | "ListOverrides" => {
+            (Authenticated, deployment(json!({})))
+        }
         "Approve" | "RevokeToken" => (Authenticated, json!({"id": "none"})),
         "GetStatus" | "ListScenarios" | "ListSchedules" | "ListPolicies" | "ListRepositories"
         | "ListProposals" | "ListTokens" | "CreateToken" | "UploadArtifact" | "WatchRuns"
@@ -403,7 +408,7 @@ fn each_call_needs_its_permission_in_its_own_herd_and_environment() {
                     .strip_prefix("Remove")
                     .or(name.strip_prefix("Rotate"))
                     .or(name.strip_prefix("Restore"))
-                    && matches!(rule, Rule::Needs(_))
+                    && matches!(rule, Rule::Needs(_) | Rule::NeedsBoth(..))
                     && let Some(set) = operations
                         .iter()
                         .find(|it| it.name == format!("Set{object}"))
@@ -417,11 +422,14 @@ fn each_call_needs_its_permission_in_its_own_herd_and_environment() {
                 }
 
                 let (status, body) = send(&account.token);
+                // Restoring what does not exist gets this far only with the permission.
+                let is_denied = status == 403 || status == 404 && !name.starts_with("Restore");
                 let is_right = match rule {
                     Rule::Administrator => status == 403,
                     Rule::Authenticated => status != 401 && status < 500,
-                    Rule::Needs(permission) => {
-                        account.has(permission, index) != matches!(status, 403 | 404)
+                    Rule::Needs(permission) => account.has(permission, index) != is_denied,
+                    Rule::NeedsBoth(first, second) => {
+                        (account.has(first, index) && account.has(second, index)) != is_denied
                     }
                     Rule::Lists(permission) => {
                         let shown = [&target.run, &target.dataset, &target.secret]

@@ -62,7 +62,7 @@ fn a_run_without_its_secret_causes_an_alert() {
     );
     assert!(
         errors(&cluster.run(space.root(), &["plan"]))
-            .contains("create it with `runi cluster secret set rows/key`")
+            .contains("create it with `runi cluster secret set rows/key --env dev`")
     );
     assert_eq!(
         cluster

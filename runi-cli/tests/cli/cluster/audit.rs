@@ -62,7 +62,7 @@ fn a_herd_reads_its_own_records_and_no_others() {
         "started ours of `team`",
         "cancelled the run",
         "`bob` was denied permission to start runs in the herd `team`",
-        "`eve` was denied permission to read the audit log of the herd `team`",
+        "`eve` was denied permission to read the audit log in the herd `team`",
     ] {
         assert!(ours.contains(record), "{record}: {ours}");
     }

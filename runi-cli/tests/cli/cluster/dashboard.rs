@@ -14,7 +14,7 @@ use std::time::Instant;
 /// `theirs` of the herd `other` reads what `ours` of the herd `team` writes. Of its three rows, one
 /// is bad.
 fn chain() -> Space {
-    let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nsupport = [\"@dan\"]\nreader = { members = [\"@cat\"], only = [\"read:catalog\"] }";
+    let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nsupport = [\"@dan\"]\nreader = { members = [\"@cat\"], only = [\"read:catalog\"] }\n[readers]\nother = [\"*\"]";
     let space = two_herds(roles);
     space.write(
         "contracts/row.contract",

@@ -44,7 +44,7 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
 }
 
 #[test]
-fn a_herd_that_another_environment_has_changed_is_changed_back() {
+fn a_herd_changes_only_in_the_environment_that_is_deployed() {
     let space = team(&[("copy", "memory=500MiB")]);
     space.write(
         "Runi.toml",
@@ -64,9 +64,10 @@ fn a_herd_that_another_environment_has_changed_is_changed_back() {
             cluster.home.path().join("eve").to_str().unwrap(),
         ],
     );
-    let eve_can_read = || {
+    let eve_can_read = |environment| {
         let output = cluster
             .command(root, &["cluster", "auth", "can-i", "read", "team"])
+            .args(["--env", environment])
             .env("RUNI_CLUSTER", cluster.home.path().join("eve"))
             .output();
         output.unwrap().stdout.starts_with(b"yes")
@@ -78,20 +79,13 @@ fn a_herd_that_another_environment_has_changed_is_changed_back() {
         "name = \"team\"\n[roles]\nguest = [\"@eve\"]\n",
     );
     cluster.text(branch.root(), &["apply"]);
-    assert!(eve_can_read());
+    assert!(eve_can_read("dev") && !eve_can_read("prod"));
     assert!(
-        cluster
+        !cluster
             .text(root, &["plan", "--env", "prod"])
-            .contains("~ herd team")
+            .contains("herd team")
     );
-    cluster.text(root, &["apply", "--env", "prod"]);
-    assert!(!eve_can_read());
-    // Now the first environment differs.
-    assert!(
-        cluster
-            .text(branch.root(), &["plan"])
-            .contains("~ herd team")
-    );
+    assert!(cluster.text(root, &["plan"]).contains("~ herd team"));
 }
 
 #[test]
@@ -200,7 +194,8 @@ fn a_plan_does_not_show_the_workspace_of_others() {
         .output()
         .unwrap();
     assert!(
-        plan.stdout.is_empty() && errors(&plan).contains("no role in the herd `team`"),
+        plan.stdout.is_empty()
+            && errors(&plan).contains("no role in a herd of the workspace `team`"),
         "{}",
         errors(&plan)
     );

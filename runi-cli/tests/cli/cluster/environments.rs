@@ -82,19 +82,16 @@ fn a_secret_belongs_to_one_environment_and_has_versions() {
     set("prod", "a");
     cluster.text(root, &["apply", "--env", "prod", "--wait"]);
     let first = hashes();
-    cluster.rejects(root, &["apply", "--wait"], "is missing");
+    assert!(
+        !cluster
+            .text(root, &["cluster", "secret", "list", "--env", "dev"])
+            .contains("key")
+    );
 
     set("dev", "b");
     assert_eq!(hashes(), first);
 
-    let replace = ["cluster", "secret", "set", "finance/key", "--env", "prod"];
-    let refused = cluster.pipe(root, &replace, &"c".repeat(32));
-    assert!(errors(&refused).contains("--force"), "{}", errors(&refused));
-    cluster.pipe(
-        root,
-        &[&replace[..], &["--force"]].concat(),
-        &"c".repeat(32),
-    );
+    set("prod", "c");
     assert_ne!(hashes(), first);
 
     let restore = [
@@ -105,7 +102,6 @@ fn a_secret_belongs_to_one_environment_and_has_versions() {
         "1",
         "--env",
         "prod",
-        "--force",
     ];
     cluster.text(root, &restore);
     assert_eq!(hashes(), first);

@@ -93,6 +93,10 @@ Scenario: copy
         &format!("1,{ANN},30\n2,bob@example.com,40\n3,cy@example.com,-4711\n"),
     );
     space.write("herds/other.herd", "name = \"other\"\n");
+    space.write(
+        "herds/team.herd",
+        format!("{ROLES}[readers]\nother = [\"*\"]\n"),
+    );
     let root = space.root();
     let cluster = start(root);
     cluster.text(
@@ -316,7 +320,7 @@ Scenario: load
 
 impl Cluster {
     fn caller(&self) -> Caller {
-        Caller::new(self.own_credentials(), vec![self.own_credentials().address])
+        Caller::new(self.session(), vec![self.own_credentials().address])
     }
 
     /// Returns the id of its run at once.
@@ -430,7 +434,7 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
 }
 
 #[test]
-fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_does_not_see() {
+fn an_erasure_removes_the_files_of_killed_runs_and_waits_for_the_disk_of_its_herd() {
     let huge = "\n@herd(team)\nScenario: huge\n  @source(type=csv, path=\"in/a.csv\", contract=Customer) as customers\n  @resources(memory=900GiB)\n  @step(name=Clean)\n    @do   email = lower(trim(email))\n  @sink(type=csv, path=\"out/huge.csv\", contract=Hashed)\n";
     let space = shop(
         &format!("{LOAD}{huge}"),
@@ -473,28 +477,22 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
         ],
     );
     cluster.text(root, &["cluster", "drain", "one"]);
-    let (code, text) = cluster.end_of_job(&cluster.start_erasure(ANN));
-    assert!(
-        code == 1 && text.contains("`load` previously ran on `one`"),
-        "{text}"
-    );
-    cluster.expect(
-        "ola",
-        root,
-        &["replay", "load", "--cluster"],
-        1,
-        "`load` previously ran on `one`",
-    );
-    std::fs::write(
-        text.split_once("touch '")
-            .unwrap()
-            .1
-            .split_once('\'')
-            .unwrap()
-            .0,
-        "",
-    )
-    .unwrap();
+    let erasure = cluster.start_erasure(ANN);
+    cluster.wait_for(root, &["runs", "why", &erasure], |text| {
+        text.contains("`touch ")
+    });
+
+    // The disk is declared lost.
+    let why = cluster.text(root, &["runs", "why", &erasure]);
+    let (marker, _) = why
+        .split_once("`touch ")
+        .unwrap()
+        .1
+        .split_once('`')
+        .unwrap();
+    other.write(marker, "");
+    let (code, text) = cluster.end_of_job(&erasure);
+    assert_eq!(code, 0, "{text}");
     cluster.expect(
         "ola",
         root,

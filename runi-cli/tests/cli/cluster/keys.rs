@@ -328,10 +328,7 @@ fn a_passphrase_wraps_the_key_of_an_existing_node() {
 fn scheduled_backups_are_encrypted_and_restore_the_cluster() {
     let team = masking_team();
     let root = team.root();
-    let (identity, stranger) = (
-        age::x25519::Identity::generate(),
-        age::x25519::Identity::generate(),
-    );
+    let (identity, stranger) = (age::pq::Identity::generate(), age::pq::Identity::generate());
     let recipient = identity.to_public().to_string();
     team.space
         .write("identity", identity.to_string().expose_secret());

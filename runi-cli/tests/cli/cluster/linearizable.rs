@@ -48,7 +48,7 @@ fn servers_that_are_killed_answer_like_one_that_never_fails() {
             &["up", "--listen", address, "--join", token.trim()],
         );
     }
-    let clients = Clients::start(&cluster.own_credentials(), &addresses);
+    let clients = Clients::start(&cluster.session(), &addresses);
     for _ in 0..3 {
         clients.wait_for_writes();
         let leader = cluster.leader(root);
@@ -57,7 +57,7 @@ fn servers_that_are_killed_answer_like_one_that_never_fails() {
         clients.wait_for_writes();
         cluster.add(SERVERS[at], root, &["up", "--listen", &addresses[at]]);
     }
-    clients.finish(&Caller::new(cluster.own_credentials(), addresses));
+    clients.finish(&Caller::new(cluster.session(), addresses));
 }
 
 /// How much a test does.
@@ -135,9 +135,9 @@ fn no_fault_loses_or_doubles_a_write() {
         let space = Arc::new(batches::space(plan.tables));
         let mut nodes = Nodes::start(space.root(), plan.disk);
         nodes.insist(&["apply"]);
-        let credentials = nodes.cluster.own_credentials();
-        let clients = Clients::start(&credentials, &nodes::addresses());
-        let caller = Arc::new(Caller::new(credentials, nodes::addresses()));
+        let session = nodes.cluster.session();
+        let clients = Clients::start(&session, &nodes::addresses());
+        let caller = Arc::new(Caller::new(session, nodes::addresses()));
         let batches = Batches::start(&space, &caller, plan.tables);
 
         let mut nemesis = Nemesis::new(&mut nodes, &caller, &plan.seed);

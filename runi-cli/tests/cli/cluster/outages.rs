@@ -155,10 +155,7 @@ fn a_lost_agent_is_noticed_while_other_things_change() {
     gate.wait_for_run();
     cluster.kill("agent");
     // Commands start too slowly to leave no second without a change.
-    let caller = Caller::new(
-        cluster.own_credentials(),
-        vec![cluster.own_credentials().address],
-    );
+    let caller = Caller::new(cluster.session(), vec![cluster.own_credentials().address]);
     let secret = SetSecretRequest {
         herd: "team".to_owned(),
         name: "other".to_owned(),

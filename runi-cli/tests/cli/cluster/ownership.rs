@@ -70,6 +70,16 @@ impl Team {
         self.space.write("features/all.dsl", text);
     }
 
+    /// Sets locations for `prod`, where they can be absolute. Keys are like `sources.rows`.
+    pub(super) fn relocate(&self, locations: &[(&str, &str)]) {
+        let manifest = self.space.text("Runi.toml");
+        let (start, _) = manifest.split_once("[env.prod]").unwrap();
+        let table = |(key, path): &(&str, &str)| format!("[env.prod.{key}]\npath = \"{path}\"\n");
+        let tables: String = locations.iter().map(table).collect();
+        self.space
+            .write("Runi.toml", format!("{start}[env.prod]\n{tables}"));
+    }
+
     /// Runs a command for `prod` as the owner.
     fn expect(&self, cluster: &Cluster, arguments: &[&str], code: i32, part: &str) {
         let arguments = [arguments, &["--env", "prod"]].concat();
@@ -172,15 +182,13 @@ fn herds_do_not_reach_each_others_files_in_a_data_root() {
         ("web/in/rows.csv", "finance/out/pay.csv", "cannot write"),
         ("web/in/rows.csv", "finance/in/new.csv", "cannot write"),
     ] {
-        site.write(&[copy("visits", &teams.path(from), &teams.path(to))]);
+        let (from, to) = (teams.path(from), teams.path(to));
+        site.relocate(&[("sources.rows", &from), ("sinks.row", &to)]);
         site.expect(cluster, &["apply"], 1, error);
     }
 
-    site.write(&[copy(
-        "visits",
-        &teams.path("finance/out/pay.csv"),
-        "out/copy.csv",
-    )]);
+    site.write(&[copy("visits", "in/rows.csv", "out/copy.csv")]);
+    site.relocate(&[("sources.rows", &teams.path("finance/out/pay.csv"))]);
     site.expect(cluster, &["apply", "--wait"], 0, "");
     wait_for_file(Path::new(&teams.path("web/out/copy.csv")), ROWS);
 }
@@ -213,8 +221,9 @@ fn a_dataset_has_one_writer_and_its_readers_need_a_grant() {
         site.write(&[copy("visits", from, to)]);
         site.expect(cluster, &["apply"], 1, error);
     }
-    ledger.expect(
-        cluster,
+    cluster.expect(
+        "finance-owner",
+        ledger.root(),
         &["cluster", "audit", "--herd", "finance"],
         0,
         "web-owner",
@@ -316,7 +325,7 @@ fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there()
     site.expect(cluster, &["plan"], 0, "no scenario in the cluster writes");
 
     teams.grant("web = [\"out\"]");
-    site.write(&[follow("report", &pay, "out/report.csv")]);
+    site.relocate(&[("sources.rows", &pay)]);
     site.declare("[readers]\nfinance = [\"*\"]");
     site.expect(cluster, &["apply", "--wait"], 0, "");
 
@@ -373,7 +382,8 @@ fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there()
 
     ledger.write(&[copy("bonus", "in/rows.csv", "out/bonus.csv")]);
     ledger.expect(cluster, &["plan"], 0, "it is no longer written");
-    ledger.write(&[follow("pay", &report, "out/pay.csv")]);
+    ledger.write(&[follow("pay", "in/rows.csv", "out/pay.csv")]);
+    ledger.relocate(&[("sources.rows", &report)]);
     ledger.expect(cluster, &["plan"], 1, "would trigger each other forever");
 }
 

@@ -73,12 +73,12 @@ fn a_run_that_cannot_start_moves_to_another_agent() {
     let elsewhere = tempfile::tempdir().unwrap();
     let input = elsewhere.path().join("rows.csv");
     put(&input, ROWS);
-    team.write(&[copy("pay", input.to_str().unwrap(), "out/pay.csv")]);
+    let source = format!("[env.dev.sources.rows]\npath = {input:?}\n[env.prod]");
+    team.space.replace("Runi.toml", "[env.prod]", &source);
 
     // Only `two` has the directory of the input, and `one` is tried first.
     let mut cluster = Cluster::start(root);
-    cluster.rejects(root, &["apply", "--wait"], "");
-    assert!(cluster.text(root, &["runs", "ps"]).contains("cannot use"));
+    cluster.rejects(root, &["apply", "--wait"], "cannot use");
 
     let data = ["--data", ".", "--data", elsewhere.path().to_str().unwrap()];
     cluster.add_agent_with("two", root, &data);
@@ -200,7 +200,7 @@ fn old_runs_and_logs_are_deleted_and_old_audit_records_are_archived() {
     let runs = cluster.all_runs(root);
     assert_eq!(
         runs.iter()
-            .filter(|run| !log(run).trim().is_empty())
+            .filter(|run| log(run).contains("artifact"))
             .count(),
         10
     );

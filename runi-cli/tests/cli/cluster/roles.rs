@@ -51,7 +51,7 @@ fn a_role_permits_only_its_verbs_and_kinds() {
         root,
         &["runs", "cancel", "ours"],
         1,
-        "that can `cancel:runs`, only `developer`",
+        "that can `cancel:runs` in `dev`, only `developer`",
     );
     cluster.expect("gus", root, &["runs", "cancel", "ours"], 0, "");
 

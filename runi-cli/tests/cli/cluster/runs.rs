@@ -131,7 +131,7 @@ fn a_generated_key_is_replaced_or_removed_only_with_force() {
     for verb in ["set", "rotate", "remove"] {
         let output = change(&["cluster", "secret", verb, "finance/mask-key"]);
         assert_eq!(output.status.code(), Some(1), "{verb}");
-        assert!(errors(&output).contains("is a generated key"), "{verb}");
+        assert!(errors(&output).contains(" a generated key"), "{verb}");
         assert_eq!(list(), generated, "{verb}");
     }
 

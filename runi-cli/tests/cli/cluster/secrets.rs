@@ -253,7 +253,12 @@ fn ask_with_scenarios(cluster: &Cluster, rival: &Space) {
             .replace("\"rival\"", "\"team\""),
     );
     rival.replace("features/all.dsl", "@herd(rival)", "@herd(team)");
-    rejected("the herd `team` belongs to the workspace `team`");
+    rejected("no role in the herd `team`");
+    cluster.rejects(
+        rival.root(),
+        &["plan"],
+        "the herd `team` belongs to the workspace `team`",
+    );
     // It takes the name of the workspace, too.
     fs::remove_file(rival.path("herds/rival.herd")).unwrap();
     rival.replace("Runi.toml", "rival", "team");

@@ -34,7 +34,8 @@ fn earlier_versions_and_backups_bring_everything_back() {
     let restored = cluster.restore(root, "backup", "two");
     assert!(
         restored.status.success()
-            && errors(&restored).contains("warning: accounts, tokens and secrets are as they were")
+            && errors(&restored)
+                .contains("warning: accounts, tokens and secrets are as the backup")
     );
     cluster.add("two", root, &["up", "--listen", "127.0.0.1:0"]);
     assert_eq!(
@@ -97,9 +98,9 @@ fn a_server_does_not_start_with_damaged_files() {
         ("barn/state.redb", |bytes| bytes[4096..].fill(7)),
         ("node.json", |bytes| bytes.truncate(9)),
         ("node.json", Vec::clear),
-        ("secrets.key", |bytes| bytes[0] ^= 1),
-        ("secrets.key", Vec::clear),
-        ("ca.key", Vec::clear),
+        ("keyring.age", |bytes| *bytes.last_mut().unwrap() ^= 1),
+        ("keyring.age", Vec::clear),
+        ("node.key", Vec::clear),
     ];
     for (file, damage) in damages {
         let copy = tempfile::tempdir().unwrap();

@@ -53,6 +53,25 @@ impl Cluster {
         login["token"].as_str().unwrap().to_owned()
     }
 
+    /// The unscoped token of an account, as the API lists it.
+    fn account_token(&self, account: &str) -> api::Token {
+        let credentials = self.own_credentials();
+        let list = patiently(async || {
+            let mut client = connect(&credentials).unwrap();
+            client.list_tokens(api::ListTokensRequest {}).await
+        });
+        let tokens = Runtime::new()
+            .unwrap()
+            .block_on(list)
+            .unwrap()
+            .into_inner()
+            .tokens;
+        let own = tokens
+            .into_iter()
+            .find(|it| it.account == account && it.can.is_empty());
+        own.unwrap()
+    }
+
     /// Lets an account create a scoped token, which [`Self::run_as`] knows as `name`. Returns its
     /// id.
     fn narrow(&self, account: &str, root: &Path, name: &str, options: &[&str]) -> String {
@@ -239,7 +258,7 @@ fn check_scoped_tokens_of_an_administrator(cluster: &Cluster, space: &Space) {
     );
     assert_eq!(
         claims(&cluster.token_of("deploy"))["exp"],
-        claims(&cluster.token_of("boss"))["exp"],
+        cluster.account_token("boss").expires.unwrap().seconds,
         "it outlives its parent"
     );
     for forbidden in [
@@ -293,7 +312,6 @@ fn a_token_ends_at_once_when_it_is_revoked() {
     let [first, second, _] = ["first", "second", "third"]
         .map(|name| cluster.narrow("ada", root, name, &["--herd", "team", "--for", "1h"]));
     let works = |name: &str| cluster.accepts(&cluster.token_of(name));
-    let id = |token: &str| claims(token)["jti"].as_str().unwrap().to_owned();
     cluster.expect("ada", root, &["cluster", "auth", "tokens"], 0, &first);
     check_strangers_cannot_revoke(&cluster, root, &first);
 
@@ -346,7 +364,12 @@ fn a_token_ends_at_once_when_it_is_revoked() {
     assert!(!works("second") && works("third"));
     cluster.text(
         root,
-        &["cluster", "auth", "revoke", &id(&cluster.token_of("ada"))],
+        &[
+            "cluster",
+            "auth",
+            "revoke",
+            &cluster.account_token("ada").id,
+        ],
     );
     assert!(!works("ada") && !works("third"));
     assert!(
@@ -365,7 +388,7 @@ fn a_token_ends_at_once_when_it_is_revoked() {
                     "cluster",
                     "auth",
                     "revoke",
-                    &id(&cluster.own_credentials().token)
+                    &cluster.account_token("one").id
                 ]
             )
             .status
@@ -665,7 +688,7 @@ fn the_first_server_replaces_its_revoked_credentials_while_another_one_leads() {
             "cluster",
             "auth",
             "revoke",
-            claims(&old)["jti"].as_str().unwrap(),
+            &cluster.account_token("one").id,
         ],
     );
     assert!(!cluster.accepts(&old));

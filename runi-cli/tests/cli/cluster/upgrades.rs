@@ -147,7 +147,7 @@ fn servers_are_restarted_in_turn_while_runs_go_on() {
     let addresses = |cluster: &Cluster| cluster.addresses(root).into_values().collect();
     cluster.text(root, &["apply", "--wait"]);
     cluster.program = PROGRAM.into();
-    let caller = Caller::new(cluster.own_credentials(), addresses(&cluster));
+    let caller = Caller::new(cluster.session(), addresses(&cluster));
     let (done, is_over) = (Mutex::new(BTreeSet::new()), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);

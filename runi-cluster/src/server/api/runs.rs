@@ -471,9 +471,6 @@ pub(super) async fn cancel_run(
 
     loop {
         let (mut run, revision) = visible_run(cluster, &id, &caller)?;
-        if has_ended(&run) || !run.cancelled_by.is_empty() {
-            return Ok(Response::new(run));
-        }
 
         // Permission to cancel ordinary runs does not extend to jobs.
         let of_job = super::jobs::permission(run.job())
@@ -487,6 +484,9 @@ pub(super) async fn cancel_run(
             )
             .await?;
 
+        if has_ended(&run) || !run.cancelled_by.is_empty() {
+            return Ok(Response::new(run));
+        }
         if run.following.is_some() {
             let name = &run.scenario;
             let next = format!(

@@ -153,7 +153,7 @@ pub(crate) async fn handle(services: GrpcServices, request: Request<Body>) -> Re
         "/health" => {
             return document(
                 StatusCode::OK,
-                &json!({ "leader": services.cluster.barn.servers().leader.is_some() }),
+                &json!({ "leader": services.cluster.barn.has_leader() }),
             );
         }
         "/openapi.json" => return document(StatusCode::OK, &openapi::document(&ROUTES)),

@@ -3,8 +3,9 @@
 
 use super::eventually;
 use crate::cluster::caller::Caller;
+use crate::cluster::caller::Session;
 use runi_api::v1::{ListSecretsRequest, SetSecretRequest};
-use runi_api::{Client, Credentials, connect};
+use runi_api::{Client, connect};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -137,7 +138,8 @@ async fn call(mut client: Client, herd: String, kind: &Call) -> Result<Call, Sta
     ))
 }
 
-async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
+/// Returns the status of the call.
+async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) -> Code {
     let (secret, number, begun) = {
         let mut seen = seen.lock().unwrap();
         if seen
@@ -156,12 +158,14 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
     let is_store = matches!(kind, Call::Store(_));
     // Nobody has got the call, or the cluster says that it has not made the change.
     let is_rejected = |error: &Status| {
-        error.code() == Code::Aborted
+        matches!(error.code(), Code::Aborted | Code::Unauthenticated)
             || ["tcp connect error", "E1301"]
                 .iter()
                 .any(|text| error.message().contains(text))
     };
-    match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
+    let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
+    let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
+    match answer {
         Ok(answer) => {
             seen.secrets[secret].answer(number, answer);
             seen.writes.extend(is_store.then_some(begun));
@@ -169,6 +173,7 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
         Err(error) if !is_store || is_rejected(&error) => seen.secrets[secret].forget(number),
         Err(_) => {}
     }
+    code
 }
 
 /// A reader and a writer for each server.
@@ -178,7 +183,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn start(credentials: &Credentials, addresses: &[String]) -> Self {
+    pub(super) fn start(session: &Session, addresses: &[String]) -> Self {
         let seen = Arc::<Mutex<Seen>>::default();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -187,21 +192,16 @@ impl Clients {
             .unwrap();
         for address in addresses {
             for kind in [Call::Store(None), Call::Read(0)] {
-                let (credentials, seen) = (
-                    Credentials {
-                        address: address.clone(),
-                        ..credentials.clone()
-                    },
-                    Arc::clone(&seen),
-                );
+                let (mut session, seen) = (session.at(address), Arc::clone(&seen));
                 runtime.spawn(async move {
-                    let client = connect(&credentials).unwrap();
+                    let mut client = connect(&session.credentials).unwrap();
                     loop {
-                        let _ = tokio::time::timeout(
-                            NEXT,
-                            tokio::spawn(record(client.clone(), kind.clone(), Arc::clone(&seen))),
-                        )
-                        .await;
+                        let call = record(client.clone(), kind.clone(), Arc::clone(&seen));
+                        let code = tokio::time::timeout(NEXT, tokio::spawn(call)).await;
+                        if matches!(code, Ok(Ok(Code::Unauthenticated))) {
+                            session.refresh().await;
+                            client = connect(&session.credentials).unwrap();
+                        }
                         tokio::time::sleep(PAUSE).await;
                     }
                 });
