@@ -67,6 +67,9 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a health check may take. A dead network file system blocks forever.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// About ten seconds of attempts to connect, which is longer than an election.
+const FAILURES_BEFORE_WARNING: u64 = 8;
+
 const RECONNECT: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 
@@ -230,6 +233,7 @@ impl Agent {
     async fn stay_registered(self: &Arc<Self>) -> Status {
         let mut backoff = RECONNECT.backoff();
         let mut renewed: Option<Instant> = None;
+        let mut failures = 0_u64;
 
         loop {
             if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL_INTERVAL)
@@ -239,9 +243,15 @@ impl Agent {
             }
 
             match self.register().await {
-                Ok(()) => backoff = RECONNECT.backoff(),
+                Ok(()) => (backoff, failures) = (RECONNECT.backoff(), 0),
                 Err(error) if error.code() == Code::PermissionDenied => return error,
-                Err(error) => tracing::debug!(%error, "the cluster is unreachable"),
+                Err(error) => {
+                    failures += 1;
+                    if failures == FAILURES_BEFORE_WARNING {
+                        let cause = runi_model::error::with_causes(&error);
+                        tracing::warn!(target: "runi::waiting", "cannot reach the cluster: {cause}");
+                    }
+                }
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }

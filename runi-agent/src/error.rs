@@ -25,7 +25,7 @@ pub enum MountError {
     SymlinkEscapes(PathBuf),
     #[error("`{0}` is reserved for Runi's state")]
     Reserved(PathBuf),
-    #[error("cannot write `{location}`: it overlaps a dataset of the herd {owner}")]
+    #[error("cannot write `{location}`: it overlaps a dataset or an input of the herd {owner}")]
     ForeignOutput { location: String, owner: String },
     #[error(
         "cannot read `{location}`: it overlaps a dataset of the herd {owner}; ask its owners for a \

@@ -3,6 +3,7 @@
 use crate::agent::AgentOptions;
 use runi_api::v1 as api;
 use runi_model::data_directory::{DataDirectory, DirectoryScope};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -24,20 +25,36 @@ pub(crate) struct NodeHealth {
 impl NodeHealth {
     /// Blocks on the file system.
     pub(crate) fn check(options: &AgentOptions) -> Self {
-        let missing = options.data.iter().find(|it| !it.path.is_dir());
-        let problem = match (missing, probe(&options.directory)) {
-            (Some(missing), _) => format!("`{}` is not a directory", missing.path.display()),
-            (None, Err(error)) => {
-                format!("cannot write to `{}`: {error}", options.directory.display())
-            }
-            (None, Ok(())) => String::new(),
-        };
+        let of_state = probe(&options.directory).err();
+        let of_state =
+            of_state.map(|it| format!("cannot write to `{}`: {it}", options.directory.display()));
+        let problem = of_state.or_else(|| options.data.iter().find_map(data_problem));
 
         Self {
-            problem,
+            problem: problem.unwrap_or_default(),
             data: options.data.iter().map(describe).collect(),
         }
     }
+}
+
+fn data_problem(DataDirectory { scope, path, .. }: &DataDirectory) -> Option<String> {
+    if !path.is_dir() {
+        return Some(format!("`{}` is not a directory", path.display()));
+    }
+
+    // One herd's disk must not stop the others.
+    if matches!(scope, DirectoryScope::Herd(_)) || fs2::available_space(path).ok()? > 0 {
+        return None;
+    }
+
+    // A read-only volume has no free space either.
+    let file = path.join(format!(".runi-probe-{}", uuid::Uuid::now_v7()));
+    let written = std::fs::write(&file, "probe");
+    let _ = std::fs::remove_file(&file);
+    let error = written
+        .err()
+        .filter(|it| it.kind() == io::ErrorKind::StorageFull)?;
+    Some(format!("cannot write to `{}`: {error}", path.display()))
 }
 
 fn probe(directory: &Path) -> io::Result<()> {
@@ -59,26 +76,43 @@ fn describe(directory: &DataDirectory) -> api::DataDirectory {
         },
         path: directory.path.display().to_string(),
         is_per_herd: directory.scope == DirectoryScope::PerHerd,
-        ids: directory_ids(&directory.path).unwrap_or_default(),
+        ids: with_ids(directory).ids.into_iter().collect(),
     }
 }
 
-/// The sorted ids of a data directory, which gets one if it has none.
-pub(crate) fn directory_ids(directory: &Path) -> io::Result<Vec<String>> {
-    // Do not create a directory whose volume is not mounted.
-    std::fs::metadata(directory)?;
-    let markers = runi_state::create_directory(directory, IDS).map_err(io::Error::other)?;
-
-    let mut ids: Vec<String> = std::fs::read_dir(&markers)?
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect();
-    if ids.is_empty() {
-        let id = uuid::Uuid::now_v7().to_string();
-        std::fs::write(markers.join(&id), "")?;
-        ids.push(id);
+/// Reads the ids of a data directory, which gets one if it has none and is writable.
+pub(crate) fn with_ids(directory: &DataDirectory) -> DataDirectory {
+    let mut ids = stored_ids(&directory.path);
+    if ids.is_empty() && directory.path.is_dir() {
+        ids.extend(create_id(&directory.path));
     }
 
-    ids.sort();
-    Ok(ids)
+    if directory.scope == DirectoryScope::PerHerd {
+        for name in names_in(&directory.path) {
+            let own = stored_ids(&directory.path.join(&name));
+            ids.extend(own.iter().map(|id| format!("{name}/{id}")));
+        }
+    }
+    DataDirectory {
+        ids,
+        ..directory.clone()
+    }
+}
+
+fn stored_ids(directory: &Path) -> BTreeSet<String> {
+    names_in(&directory.join(runi_state::DIRECTORY).join(IDS))
+}
+
+fn create_id(directory: &Path) -> Option<String> {
+    let markers = runi_state::create_directory(directory, IDS).ok()?;
+    let id = uuid::Uuid::now_v7().to_string();
+    std::fs::write(markers.join(&id), "").ok()?;
+    Some(id)
+}
+
+fn names_in(directory: &Path) -> BTreeSet<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect()
 }

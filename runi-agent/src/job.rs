@@ -1,13 +1,14 @@
 //! Erasures and replays, which differ from other runs only in how the slice receives its request
 //! and reports its result.
 
-use crate::health::IDS;
+use crate::health::{IDS, with_ids};
 use crate::mount_plan::MountPlan;
 use crate::outcome::AttemptOutcome;
 use prost::Message;
 use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
 use runi_api::v1::{JobOutput, Run, Start, UsedDirectory};
+use runi_model::data_directory::{DataDirectory, working_directory};
 use runi_model::ir::Pipeline;
 use runi_model::slice_report::JobReport;
 
@@ -25,25 +26,35 @@ pub(crate) fn out_of_reach(
     start: &Start,
     pipelines: &[Pipeline],
     mount_plan: &MountPlan,
+    directories: &[DataDirectory],
 ) -> Vec<String> {
+    let Some(run) = start.run.as_ref().filter(|run| run.job().is_some()) else {
+        return Vec::new();
+    };
+    let directories: Vec<DataDirectory> = directories.iter().map(with_ids).collect();
+    let known = working_directory(&run.herd, &directories).map(|directory| directory.ids);
+    let known = known.unwrap_or_default();
+
     let unseen = |UsedDirectory {
                       scenario,
                       id,
                       agent,
                   }: &UsedDirectory| {
         let file = mount_plan
-            .volume
+            .root
             .join(runi_state::DIRECTORY)
             .join(IDS)
             .join(id);
-        (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
-            format!(
-                "`{scenario}` previously ran on `{agent}` in a data directory that this agent \
+        (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !known.contains(id)).then(
+            || {
+                format!(
+                    "`{scenario}` previously ran on `{agent}` in a data directory that this agent \
                  cannot access; move its contents to a shared directory or, if it was deleted, \
                  confirm this there with `touch '{}'`",
-                file.display()
-            )
-        })
+                    file.display()
+                )
+            },
+        )
     };
 
     let problems = start

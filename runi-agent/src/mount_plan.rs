@@ -1,27 +1,24 @@
 //! Derives the mounts of a slice: read-only inputs, writable output directories, and state.
 
 use crate::error::MountError;
-use crate::ownership::ForeignDatasets;
+use crate::health::IDS;
+use crate::ownership::{ForeignDatasets, owner};
 use crate::slice::{Mount, SPILLS};
 use runi_api::v1::{Run, Start};
 use runi_model::data_directory::{DataDirectory, available_to, working_directory};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{Pipeline, RecordFormat, scheme};
+use runi_model::location_pattern::{DATASET_STATE, LocationPattern};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
-
-/// The directory in which outputs keep their state, beside their rows.
-const DATASET_STATE: &str = "_runi";
 
 /// The mounts of a slice.
 #[derive(Debug, Default)]
 pub(crate) struct MountPlan {
     /// The directory against which relative paths resolve.
     pub root: PathBuf,
-    /// The data directory that `root` is, or is a subdirectory of.
-    pub volume: PathBuf,
     pub mounts: Vec<Mount>,
     /// The foreign datasets inside the mounts that the run may not read.
     pub hidden: Vec<PathBuf>,
@@ -41,7 +38,6 @@ pub(crate) struct MountPlanner<'a> {
     /// The directories of the run's herd.
     allowed: Vec<PathBuf>,
     root: PathBuf,
-    volume: PathBuf,
     foreign: ForeignDatasets<'a>,
 }
 
@@ -52,22 +48,30 @@ impl<'a> MountPlanner<'a> {
         start: &'a Start,
         directories: &'a [DataDirectory],
     ) -> Result<Self, MountError> {
-        let available = available_to(&run.herd, directories);
-        let Some((root, first)) = available.first().cloned() else {
+        let available = available_to(&run.herd, directories).into_iter();
+        let allowed: Vec<PathBuf> = available.map(|directory| directory.path).collect();
+        let Some(root) = allowed.first().cloned() else {
             return Err(MountError::NoDataDirectory(run.herd.clone()));
         };
-        for (path, directory) in &available {
-            create(&directory.path, path)?;
+
+        // A herd's subdirectory is created on first use, but never a missing data directory.
+        for path in &allowed {
+            let parent = directories
+                .iter()
+                .find(|it| path.parent() == Some(&it.path));
+            if let Some(parent) = parent.filter(|_| !path.exists()) {
+                create(&parent.path, path)?;
+                let _ = runi_state::create_directory(path, IDS);
+            }
         }
 
         Ok(Self {
             run,
             outputs: &start.outputs,
             directories,
-            allowed: available.into_iter().map(|(path, _)| path).collect(),
+            allowed,
             foreign: ForeignDatasets::new(&start.foreign_datasets, &root),
             root,
-            volume: first.path.clone(),
         })
     }
 
@@ -77,6 +81,7 @@ impl<'a> MountPlanner<'a> {
 
         let mut plan = self.for_scenario(pipeline)?;
         self.protect_foreign_datasets(&mut plan, &[pipeline]);
+        self.check_hidden(&plan, &[pipeline])?;
         Ok(plan)
     }
 
@@ -128,7 +133,6 @@ impl<'a> MountPlanner<'a> {
 
         Ok(MountPlan {
             root: root.clone(),
-            volume: self.volume.clone(),
             mounts: found.into_values().chain([own_state]).collect(),
             hidden,
             unnotified: Vec::new(),
@@ -163,10 +167,10 @@ impl<'a> MountPlanner<'a> {
     /// The directories that a source may read from: those of its own herd, and those of the owner of
     /// a granted dataset.
     fn readable_by(&self, source: &str) -> Vec<PathBuf> {
-        let owner = self.foreign.granted(source).into_iter();
-        let granted = owner.flat_map(|dataset| available_to(&dataset.herd, self.directories));
+        let dataset = self.foreign.granted(source).into_iter();
+        let granted = dataset.flat_map(|dataset| available_to(&dataset.herd, self.directories));
         let own = self.allowed.iter().cloned();
-        own.chain(granted.map(|(path, _)| path)).collect()
+        own.chain(granted.map(|directory| directory.path)).collect()
     }
 
     fn is_local_and_permitted(&self, source: &str) -> bool {
@@ -252,6 +256,35 @@ impl<'a> MountPlanner<'a> {
         plan.mounts.extend(read_only);
     }
 
+    /// Rejects a plan in which a source could find a dataset without a grant, because it shares a
+    /// directory with the run's own files and cannot be hidden.
+    fn check_hidden(&self, plan: &MountPlan, pipelines: &[&Pipeline]) -> Result<(), MountError> {
+        let pattern = |path: &Path| LocationPattern::new(&path.to_string_lossy());
+        let is_visible = |dataset: &LocationPattern| {
+            plan.mounts
+                .iter()
+                .any(|it| pattern(&it.target).overlaps(dataset))
+                && !plan
+                    .hidden
+                    .iter()
+                    .any(|it| dataset.starts_with(&pattern(it)))
+        };
+
+        for (_, source) in pipelines.iter().flat_map(|pipeline| pipeline.sources()) {
+            let read = self.foreign.resolve(&source.location.path);
+            let mut forbidden = self.foreign.iter().filter(|(_, it)| !it.is_readable);
+            if let Some((_, dataset)) =
+                forbidden.find(|(it, _)| it.overlaps(&read) && is_visible(it))
+            {
+                return Err(MountError::NoReadGrant {
+                    location: source.location.path.clone(),
+                    owner: owner(dataset),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// The mounts for an erasure: the files and the state of every scenario in its herd.
     pub(crate) fn for_herd(&self, pipelines: &[Pipeline]) -> Result<MountPlan, MountError> {
         let (run, root) = (self.run, self.root.clone());
@@ -289,6 +322,7 @@ impl<'a> MountPlanner<'a> {
                 .filter_map(|writer| pipelines.get(*writer))
                 .any(is_own);
             if let Some(base) = working_directory(&reader.herd_in(&run.workspace), self.directories)
+                .map(|directory| directory.path)
                 .filter(|base| reads && base.exists())
             {
                 let rewrites = format!(
@@ -327,13 +361,13 @@ impl<'a> MountPlanner<'a> {
 
         let mut plan = MountPlan {
             root,
-            volume: self.volume.clone(),
             mounts: data.into_iter().chain(states).collect(),
             hidden,
             unnotified,
             inputs: Vec::new(),
         };
         self.protect_foreign_datasets(&mut plan, &own_pipelines);
+        self.check_hidden(&plan, &own_pipelines)?;
         Ok(plan)
     }
 }
@@ -359,7 +393,8 @@ fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, Mo
 /// Creates the spill directory for steps. Spill files are anonymous, so it always looks empty.
 pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, MountError> {
     let root = working_directory(&run.herd, directories);
-    let root = &root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
+    let root = root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
+    let root = &root.path;
     Ok(Mount {
         target: SPILLS.into(),
         ..state(root, &directory_of(run, "steps", &run.scenario), root, "")?

@@ -14,14 +14,21 @@ pub(crate) struct ForeignDatasets<'s> {
     /// The directory against which the run's relative paths resolve.
     root: String,
     all: Vec<(LocationPattern, &'s ForeignDataset)>,
+    /// What others read. The run may read it too, but must not write it.
+    inputs: Vec<(LocationPattern, &'s ForeignDataset)>,
 }
 
 impl<'s> ForeignDatasets<'s> {
     pub(crate) fn new(datasets: &'s [ForeignDataset], root: &Path) -> Self {
         let located = |it: &'s ForeignDataset| (LocationPattern::new(&it.location), it);
+        let (inputs, all) = datasets
+            .iter()
+            .map(located)
+            .partition(|(_, it)| it.is_input);
         Self {
             root: root.display().to_string(),
-            all: datasets.iter().map(located).collect(),
+            all,
+            inputs,
         }
     }
 
@@ -63,8 +70,13 @@ impl<'s> ForeignDatasets<'s> {
         let alerts = pipeline.alerts.iter().filter(|alert| !alert.is_webhook());
         let alerts = alerts.map(|alert| alert.target.clone());
         for location in sinks.chain(alerts) {
-            let overlapping = self.overlapping(&location).next();
-            if let Some(dataset) = overlapping {
+            if LocationPattern::new(&location).is_reserved() {
+                return Err(MountError::Reserved(location.into()));
+            }
+
+            let written = self.resolve(&location);
+            let mut foreign = self.all.iter().chain(&self.inputs);
+            if let Some((_, dataset)) = foreign.find(|(other, _)| other.overlaps(&written)) {
                 return Err(MountError::ForeignOutput {
                     location,
                     owner: owner(dataset),
@@ -72,8 +84,8 @@ impl<'s> ForeignDatasets<'s> {
             }
         }
 
-        // With `outputs`, the declared location is only a fallback. It is not mounted without a
-        // grant.
+        // With `outputs`, the declared location is only a fallback. Without a grant, the mount
+        // plan keeps it out of sight.
         for (_, source) in pipeline.sources() {
             let location = source.location.redirected(&pipeline.environment, outputs);
             if let Some(dataset) = self.forbidden(&location) {
@@ -87,6 +99,6 @@ impl<'s> ForeignDatasets<'s> {
     }
 }
 
-fn owner(dataset: &ForeignDataset) -> String {
+pub(crate) fn owner(dataset: &ForeignDataset) -> String {
     format!("`{}` in `{}`", dataset.herd, dataset.environment)
 }

@@ -103,7 +103,8 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         ..Usage::default()
     };
 
-    let root = working_directory(&run.herd, &agent.options.data).unwrap_or_default();
+    let root = working_directory(&run.herd, &agent.options.data);
+    let root = root.map(|directory| directory.path).unwrap_or_default();
     let pipeline = fetched
         .ok()
         .and_then(|mut pipelines| pipelines.pop())
@@ -174,7 +175,7 @@ async fn execute(
     let peers = (!run.executors.is_empty()).then(|| PeerSockets::open(agent, run, 0));
     let peers = peers.transpose()?;
 
-    let out_of_reach = job::out_of_reach(&start, pipelines, &mount_plan);
+    let out_of_reach = job::out_of_reach(&start, pipelines, &mount_plan, &agent.options.data);
     let domain = pipelines
         .first()
         .and_then(|pipeline| pipeline.domain.clone())

@@ -365,6 +365,13 @@ pub(crate) fn status_error(status: &Status, address: &str) -> CommandError {
         _ if is_leader_unavailable(status) => {
             CommandError::environment(message).hint("restart the other servers")
         }
+        _ if message.contains("invalid peer certificate") => {
+            let message = format!("the cluster at `{address}` is not trusted: {message}");
+            CommandError::environment(message).hint(
+                "if it was restored from a backup, or has rotated its keys many times, ask an \
+                 administrator for new credentials",
+            )
+        }
         _ => {
             let message = format!("the cluster at `{address}` is unreachable: {message}");
             CommandError::environment(message).hint(

@@ -181,7 +181,6 @@ impl SavedCredentials {
     }
 
     /// The refresh token, unless the account is from an identity provider.
-    #[cfg(feature = "cluster")]
     pub(crate) fn refresh_token(&self) -> Option<&str> {
         self.refresh_token.as_deref()
     }

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// A directory on an agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DataDirectory {
     pub scope: DirectoryScope,
     /// An absolute path.
     pub path: PathBuf,
-    /// The ids that it stores, which identify it across agents. Empty if they are not known.
+    /// The ids that it stores, which identify it across agents. Empty if they are not known. With
+    /// [`DirectoryScope::PerHerd`], those in its subdirectories are included as `SUBDIRECTORY/ID`.
     pub ids: BTreeSet<String>,
 }
 
@@ -35,33 +36,55 @@ impl DataDirectory {
     }
 
     /// The part of it that a herd can use.
-    #[must_use]
-    pub fn path_for(&self, herd: &str) -> Option<PathBuf> {
+    fn for_herd(&self, herd: &str) -> Option<HerdDirectory> {
+        let whole = || HerdDirectory {
+            path: self.path.clone(),
+            ids: self.ids.clone(),
+            is_private: self.scope != DirectoryScope::Shared,
+        };
+
         match &self.scope {
-            DirectoryScope::Herd(owner) => (owner == herd).then(|| self.path.clone()),
-            DirectoryScope::PerHerd => Some(self.path.join(subdirectory(herd))),
-            DirectoryScope::Shared => Some(self.path.clone()),
+            DirectoryScope::Herd(owner) => (owner == herd).then(whole),
+            DirectoryScope::Shared => Some(whole()),
+            DirectoryScope::PerHerd => {
+                // A subdirectory is not its parent, so it must not pass for it.
+                let name = subdirectory(herd);
+                let id = |id: &String| match id.split_once('/') {
+                    Some((directory, id)) => (directory == name).then(|| id.to_owned()),
+                    None => Some(format!("{id}.{name}")),
+                };
+                Some(HerdDirectory {
+                    ids: self.ids.iter().filter_map(id).collect(),
+                    path: self.path.join(name),
+                    is_private: true,
+                })
+            }
         }
     }
 }
 
-/// The directories that a herd can use, with their paths for it. Relative paths resolve against the
-/// first.
+/// A directory as one herd sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HerdDirectory {
+    pub path: PathBuf,
+    /// Two directories with a common id hold the same files.
+    pub ids: BTreeSet<String>,
+    /// Whether no other herd can use it.
+    pub is_private: bool,
+}
+
+/// The directories that a herd can use, in order of precedence.
 #[must_use]
-pub fn available_to<'d>(herd: &str, all: &'d [DataDirectory]) -> Vec<(PathBuf, &'d DataDirectory)> {
-    let mut available: Vec<_> = all
-        .iter()
-        .filter_map(|directory| Some((directory.path_for(herd)?, directory)))
-        .collect();
-    available.sort_by_key(|(_, directory)| &directory.scope);
-    available
+pub fn available_to(herd: &str, all: &[DataDirectory]) -> Vec<HerdDirectory> {
+    let mut sorted: Vec<&DataDirectory> = all.iter().collect();
+    sorted.sort_by_key(|directory| &directory.scope);
+    sorted.iter().filter_map(|it| it.for_herd(herd)).collect()
 }
 
 /// The directory against which a herd's relative paths resolve.
 #[must_use]
-pub fn working_directory(herd: &str, all: &[DataDirectory]) -> Option<PathBuf> {
-    let (path, _) = available_to(herd, all).into_iter().next()?;
-    Some(path)
+pub fn working_directory(herd: &str, all: &[DataDirectory]) -> Option<HerdDirectory> {
+    available_to(herd, all).into_iter().next()
 }
 
 /// Percent-encodes a herd's name, so that it cannot escape its parent or collide with another.
@@ -94,7 +117,7 @@ mod tests {
         .map(|(scope, path)| DataDirectory::new(scope, path.into()));
         let paths = |herd| -> Vec<PathBuf> {
             let available = available_to(herd, &all).into_iter();
-            available.map(|(path, _)| path).collect()
+            available.map(|directory| directory.path).collect()
         };
 
         assert_eq!(
@@ -106,5 +129,17 @@ mod tests {
             ["/root/%2E%2E%2Fweb", "/shared"].map(PathBuf::from)
         );
         assert_eq!(paths(""), ["/root/%", "/shared"].map(PathBuf::from));
+    }
+
+    #[test]
+    fn a_subdirectory_has_its_own_ids() {
+        let root = DataDirectory {
+            ids: ["root", "web/moved"].map(str::to_owned).into(),
+            ..DataDirectory::new(DirectoryScope::PerHerd, "/data".into())
+        };
+        let ids = |herd| Vec::from_iter(root.for_herd(herd).unwrap().ids);
+
+        assert_eq!(ids("web"), ["moved", "root.web"]);
+        assert_eq!(ids("hr"), ["root.hr"]);
     }
 }

@@ -1,6 +1,10 @@
 //! Compares the locations of sources and sinks without listing any files.
 
+use crate::glob::matcher;
 use std::fmt;
+
+/// The directory in which datasets keep their state, beside their rows.
+pub const DATASET_STATE: &str = "_runi";
 
 /// A path or URL that may contain globs, `${start}` and `${end}`. It stands for everything that it
 /// matches, and for everything below that.
@@ -52,6 +56,15 @@ impl LocationPattern {
         self.is_relative() || self.root == "/"
     }
 
+    /// Whether it is inside a directory in which datasets keep their state or stage their files.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        let reserved = [DATASET_STATE, ".runi-tmp"];
+        self.segments
+            .iter()
+            .any(|it| reserved.contains(&it.as_str()))
+    }
+
     /// Resolves a relative path against `directory`.
     #[must_use]
     pub fn resolve(&self, directory: &str) -> Self {
@@ -86,11 +99,26 @@ impl LocationPattern {
     /// before the first wildcard of a segment and after its last one is compared.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let pairs = self.segments.iter().zip(&other.segments);
-        self.root == other.root
-            && pairs
-                .take_while(|(own, other)| !spans_segments(own) && !spans_segments(other))
-                .all(|(own, other)| segments_overlap(own, other))
+        if self.root != other.root {
+            return false;
+        }
+
+        for (own, other) in self.segments.iter().zip(&other.segments) {
+            if spans_segments(own) || spans_segments(other) {
+                let [own, other] = [own, other].map(|it| affixes(it).map_or(&**it, |it| it.0));
+                return own.starts_with(other) || other.starts_with(own);
+            }
+            if !segments_overlap(own, other) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether this location begins with the very segments of `prefix`. Wildcards match nothing here.
+    #[must_use]
+    pub fn starts_with(&self, prefix: &Self) -> bool {
+        self.root == prefix.root && self.segments.starts_with(&prefix.segments)
     }
 
     /// Whether everything that `other` refers to is at or below this location. Only `*`, `${start}`
@@ -119,20 +147,29 @@ fn affixes(segment: &str) -> Option<(&str, &str)> {
     Some((prefix.strip_suffix('$').unwrap_or(prefix), suffix))
 }
 
-/// Whether a segment can match a `/`: it has `**`, or opens a group that a later segment closes.
+/// Whether a segment can match a `/`: it has `**` or a character class, such as `[!a]`, or opens a
+/// group that a later segment closes.
 fn spans_segments(segment: &str) -> bool {
-    let is_open = |open, close| segment.matches(open).count() > segment.matches(close).count();
-    segment.contains("**") || is_open('{', '}') || is_open('[', ']')
+    let is_open = segment.matches('{').count() > segment.matches('}').count();
+    segment.contains("**") || segment.contains(['[', '\\']) || is_open
+}
+
+/// Whether a literal segment has the affixes of a pattern. An interval begins with its year.
+fn may_match(pattern: &str, literal: &str) -> bool {
+    let (prefix, suffix) = affixes(pattern).unwrap_or((pattern, ""));
+    let wildcard = pattern.strip_prefix(prefix).unwrap_or_default();
+    let is_interval = wildcard.starts_with("${start}") || wildcard.starts_with("${end}");
+
+    literal.strip_prefix(prefix).is_some_and(|rest| {
+        rest.ends_with(suffix) && (!is_interval || rest.starts_with(|c: char| c.is_ascii_digit()))
+    })
 }
 
 fn segments_overlap(left: &str, right: &str) -> bool {
-    let matches =
-        |(prefix, suffix), literal: &str| literal.starts_with(prefix) && literal.ends_with(suffix);
-
     match (affixes(left), affixes(right)) {
         (None, None) => left == right,
-        (Some(pattern), None) => matches(pattern, right),
-        (None, Some(pattern)) => matches(pattern, left),
+        (Some(_), None) => may_match(left, right),
+        (None, Some(_)) => may_match(right, left),
         (Some(left), Some(right)) => {
             (left.0.starts_with(right.0) || right.0.starts_with(left.0))
                 && (left.1.ends_with(right.1) || right.1.ends_with(left.1))
@@ -141,28 +178,31 @@ fn segments_overlap(left: &str, right: &str) -> bool {
 }
 
 fn segment_contains(outer: &str, inner: &str) -> bool {
-    let outer = outer.replace("${start}", "*").replace("${end}", "*");
-    let (mut parts, mut rest) = (outer.split('*'), inner);
-    let (Some(prefix), Some(suffix)) = (parts.next(), parts.next_back()) else {
-        return false;
-    };
-
-    let (inner_prefix, inner_suffix) = affixes(inner).unwrap_or((inner, inner));
-    let has_middle = parts.all(|part| {
-        rest.split_once(part)
-            .map(|(_, after)| rest = after)
-            .is_some()
-    });
-    !spans_segments(inner)
-        && inner_prefix.starts_with(prefix)
-        && inner_suffix.ends_with(suffix)
-        && has_middle
+    let glob = outer.replace("${start}", "*").replace("${end}", "*");
+    match affixes(inner) {
+        None => may_match(outer, inner) && matcher(&glob).is_some_and(|it| it.is_match(inner)),
+        Some((prefix, suffix)) => {
+            let single = glob.split_once('*').filter(|(_, rest)| !rest.contains('*'));
+            let covers = |(start, end): (&str, &str)| {
+                let is_date = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
+                let is_interval = |segment: &str| {
+                    segment
+                        .strip_prefix(start)
+                        .is_some_and(|it| it.starts_with("${"))
+                };
+                let rest = prefix.strip_prefix(start);
+                rest.is_some_and(|rest| !is_interval(outer) || is_interval(inner) || is_date(rest))
+                    && suffix.ends_with(end)
+            };
+            !spans_segments(inner) && single.is_some_and(covers)
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::glob::{matcher, parents};
+    use crate::glob::parents;
 
     #[test]
     fn spellings_of_a_location_are_equal() {
@@ -189,9 +229,22 @@ mod tests {
             ("out/*.csv", "out/a.json"),
             ("out/a-${start}.csv", "out/b-${start}.csv"),
             ("in/**/*.csv", "out/a.csv"),
+            ("out/${start}.csv", "out/salaries.csv"),
         ] {
             let [left, right] = [left, right].map(LocationPattern::new);
             assert!(!left.overlaps(&right) && !right.overlaps(&left), "{left}");
+        }
+    }
+
+    #[test]
+    fn an_interval_matches_its_own_files() {
+        let daily = LocationPattern::new("out/${start}.csv");
+        for read in ["out/2026-01-05.csv", "out/2026-*.csv", "out/${start}.csv"] {
+            let read = LocationPattern::new(read);
+            assert!(daily.overlaps(&read) && daily.contains(&read), "{read}");
+        }
+        for read in ["out/salaries.csv", "out/*.csv", "out/2[!a]*.csv"] {
+            assert!(!daily.contains(&LocationPattern::new(read)), "{read}");
         }
     }
 
@@ -205,7 +258,8 @@ mod tests {
         }
 
         let segments = [
-            "a", "ab", "*", "a*", "*.c", "*a*", "?", "[ab]", "{a,ab}", "{b/a,ab}", "**",
+            "a", "ab", "*", "a*", "*.c", "*a*", "a*a", "?", "[ab]", "a[!a]b", "{a,ab}", "{b/a,ab}",
+            "**",
         ];
         let mut patterns: Vec<String> = segments.map(str::to_owned).into();
         for first in segments {

@@ -79,7 +79,8 @@ impl Auth {
             None => requested,
         };
 
-        let stored = StoredToken::new(name, signing_key);
+        let mut stored = StoredToken::new(name, signing_key);
+        stored.is_refresh_token = true;
         let (refresh_token, session) = new_refresh_token()?;
         let unchanged = Transaction::default().require(key, revision);
         let transaction = stored.write(unchanged, &session, SystemTime::now() + DAY * days)?;

@@ -69,7 +69,11 @@ impl AuditArchive {
                 return Ok(());
             }
 
-            let file = self.directory.join(format!("audit-{first:020}.jsonl"));
+            // After a restore from a backup, the numbers repeat with other records.
+            let hash = blake3::Hash::from(position.hash).to_hex();
+            let file = self
+                .directory
+                .join(format!("audit-{first:020}-{hash:.16}.jsonl"));
             let (directory, path) = (self.directory.clone(), file.clone());
             let write = tokio::task::spawn_blocking(move || {
                 runi_state::create_private_directory(&directory)?;

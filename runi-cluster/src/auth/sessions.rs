@@ -5,6 +5,7 @@
 //! refresh token ends its access tokens at once, and a copy of the state cannot forge one.
 
 use super::Auth;
+use super::caller::Caller;
 use super::keyring::random;
 use super::tokens::{invalid_token, token_hash};
 use crate::util::seconds_now;
@@ -12,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use runi_api::v1::AccessToken;
 use std::io;
+use std::time::Duration;
 use tonic::Status;
 
 const ACCESS_PREFIX: &str = "runi-access-";
@@ -49,6 +51,16 @@ impl Auth {
             token: format!("{ACCESS_PREFIX}{contents}.{mac}"),
             expires_in: ACCESS_TOKEN_TTL,
         })
+    }
+
+    /// The longest lifetime of a token that the caller creates. Whoever has only stolen an access token
+    /// must not get a much longer one.
+    pub(crate) fn max_derived_ttl(caller: &Caller, refresh_token: &str) -> Duration {
+        if caller.token == session_key(&token_hash(refresh_token)) {
+            Duration::MAX
+        } else {
+            Duration::from_secs(ACCESS_TOKEN_TTL.into())
+        }
     }
 
     /// The key of the stored token that a bearer token stands for. See [`Self::authenticate`].

@@ -8,6 +8,7 @@ use super::Auth;
 use super::audit::record;
 use super::caller::Caller;
 use super::rbac::AccessDenied;
+use crate::store::Barn;
 use crate::store::keys::HerdId;
 use crate::store::table::Table;
 use crate::store::{BarnError, Transaction};
@@ -61,6 +62,8 @@ pub(crate) struct StoredToken {
     scope: Option<TokenScope>,
     /// The hash of the token that created this one. Revoking the parent revokes this token too.
     parent: Option<String>,
+    /// Whether it is a random refresh token. All others are signed by the cluster.
+    pub(super) is_refresh_token: bool,
 }
 
 impl StoredToken {
@@ -71,6 +74,7 @@ impl StoredToken {
             signing_key,
             scope: None,
             parent: None,
+            is_refresh_token: false,
         }
     }
 
@@ -133,6 +137,18 @@ pub(crate) fn token_hash(token: &str) -> String {
 
 pub(super) fn invalid_token() -> Status {
     Status::unauthenticated("the token has expired, was revoked, or is not valid here")
+}
+
+/// Adds the revocation of all tokens that the cluster has signed to a transaction.
+pub(crate) fn without_signed_tokens(
+    barn: &Barn,
+    removal: Transaction,
+) -> Result<Transaction, BarnError> {
+    let signed = TOKENS
+        .values(barn)?
+        .into_iter()
+        .filter(|it| !it.is_refresh_token);
+    Ok(signed.fold(removal, |removal, token| removal.revoke(&token.id)))
 }
 
 impl Auth {

@@ -5,7 +5,7 @@
 //! is checked again for each deployment, so a revoked key also stops a rollback.
 
 use super::herds::herds_of;
-use super::policy::{self, policy_key, trust_in, trusted_key};
+use super::policy::{self, policy_for, trust_in, trusted_key};
 use super::sandbox::Sandbox;
 use crate::auth::Auth;
 use crate::auth::audit::{AuditReaders, record};
@@ -167,7 +167,8 @@ impl ArtifactStore {
         };
         let readers = self.authorize(caller, &response, environment).await?;
 
-        let policy = policy_key(environment).value(&self.barn)?;
+        let policy = policy_for(&self.barn, environment, &response.workspace)?;
+        let policy = policy.map(|(policy, _)| policy);
         let trust = match &policy {
             Some(policy) => policy::trust(policy, builder.as_deref()),
             None => policy::default_trust(&self.auth.signing_keys()?, builder.as_deref()),

@@ -9,9 +9,9 @@ use crate::auth::herds::{DeployedHerd, deployed_herds};
 use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::{Barn, BarnError};
 use runi_api::v1::ForeignDataset;
-use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to};
+use runi_model::data_directory::{DataDirectory, HerdDirectory, available_to, working_directory};
 use runi_model::location_pattern::LocationPattern;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -36,23 +36,6 @@ pub(crate) struct Subscription {
     pub dataset: Arc<Dataset>,
 }
 
-/// The directory against which a herd's relative paths resolve.
-#[derive(Debug)]
-struct WorkingDirectory {
-    path: String,
-    is_private: bool,
-}
-
-impl WorkingDirectory {
-    fn among(herd: &str, directories: &[DataDirectory]) -> Option<Self> {
-        let (path, directory) = available_to(herd, directories).into_iter().next()?;
-        Some(Self {
-            path: path.display().to_string(),
-            is_private: directory.scope != DirectoryScope::Shared,
-        })
-    }
-}
-
 /// What a [`DatasetIndex`] is derived from.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DatasetSources {
@@ -61,11 +44,11 @@ pub(crate) struct DatasetSources {
     /// With their revisions.
     pub storage: BTreeMap<HerdId, (HerdStorage, u64)>,
     /// The data directories of the connected agents.
-    pub layouts: Vec<Vec<DataDirectory>>,
+    pub offers: Vec<Vec<DataDirectory>>,
 }
 
 impl DatasetSources {
-    pub(crate) fn load(barn: &Barn, layouts: Vec<Vec<DataDirectory>>) -> Result<Self, BarnError> {
+    pub(crate) fn load(barn: &Barn, offers: Vec<Vec<DataDirectory>>) -> Result<Self, BarnError> {
         let mut storage = BTreeMap::new();
         for row in STORAGE.rows(barn)? {
             let pinned = row.decode()?;
@@ -77,22 +60,33 @@ impl DatasetSources {
             deployments: deployments.map(|it| (it.id(), Arc::new(it))).collect(),
             herds: deployed_herds(barn)?,
             storage,
-            layouts,
+            offers,
         })
     }
 
-    /// Where the herd has written, or else where it would write. The directories that other herds
-    /// have pinned stand in for agents that are not connected.
-    fn working_directory(&self, herd: &HerdId) -> Option<WorkingDirectory> {
-        fn working((storage, _): &(HerdStorage, u64)) -> Option<&[DataDirectory]> {
-            let pinned = storage.directories.iter().find(|it| it.is_working)?;
-            Some(std::slice::from_ref(&pinned.directory))
+    /// The directory against which a herd's relative paths resolve: the one that it has pinned, at its
+    /// current path, or else the one that it would get.
+    fn working_directory(&self, herd: &HerdId) -> Option<HerdDirectory> {
+        let pinned = self
+            .storage
+            .get(herd)
+            .map(|(storage, _)| &storage.directories);
+        if let Some(pinned) = pinned.into_iter().flatten().find(|it| it.is_working) {
+            let current = self
+                .offers
+                .iter()
+                .find_map(|offer| pinned.find_among(offer));
+            return current.or_else(|| Some(pinned.directory.clone()));
         }
 
-        let own = self.storage.get(herd).and_then(working).into_iter();
-        own.chain(self.layouts.iter().map(Vec::as_slice))
-            .chain(self.storage.values().filter_map(working))
-            .find_map(|directories| WorkingDirectory::among(herd.name(), directories))
+        self.known_offers()
+            .find_map(|offer| working_directory(herd.name(), offer))
+    }
+
+    /// The directories of the connected agents, and then those of earlier ones.
+    fn known_offers(&self) -> impl Iterator<Item = &Vec<DataDirectory>> {
+        let remembered = self.storage.values().map(|(storage, _)| &storage.offered);
+        self.offers.iter().chain(remembered)
     }
 }
 
@@ -101,10 +95,12 @@ impl DatasetSources {
 pub(crate) struct DatasetIndex {
     pub sources: DatasetSources,
     pub subscriptions: Vec<Subscription>,
-    working_directories: BTreeMap<HerdId, WorkingDirectory>,
+    working_directories: BTreeMap<HerdId, HerdDirectory>,
     /// By the literal prefix of their resolved locations.
     by_prefix: BTreeMap<LocationPattern, Vec<Arc<Dataset>>>,
     by_owner: BTreeMap<HerdId, Vec<Arc<Dataset>>>,
+    /// What each herd reads, besides whole datasets.
+    external_inputs: BTreeMap<HerdId, BTreeSet<LocationPattern>>,
 }
 
 impl DatasetIndex {
@@ -123,6 +119,7 @@ impl DatasetIndex {
             index.add_datasets(deployment);
         }
         for deployment in &deployments {
+            index.add_external_inputs(deployment);
             index.add_subscriptions(deployment);
         }
         index
@@ -152,6 +149,26 @@ impl DatasetIndex {
         }
     }
 
+    fn add_external_inputs(&mut self, deployment: &Deployment) {
+        for deployed in deployment.scenarios.values() {
+            let herd = deployment.herd(&deployed.herd);
+            let is_external = |input: &&String| {
+                let location = self.resolve(&herd, input);
+                !self
+                    .overlapping(&location)
+                    .iter()
+                    .any(|it| it.resolved.contains(&location))
+            };
+
+            let external = deployed.inputs.iter().filter(is_external);
+            let external: Vec<_> = external.map(|input| LocationPattern::new(input)).collect();
+            self.external_inputs
+                .entry(herd)
+                .or_default()
+                .extend(external);
+        }
+    }
+
     fn add_subscriptions(&mut self, deployment: &Deployment) {
         let id = deployment.id();
         for (name, deployed) in &deployment.scenarios {
@@ -177,7 +194,7 @@ impl DatasetIndex {
     pub(crate) fn resolve(&self, herd: &HerdId, location: &str) -> LocationPattern {
         let location = LocationPattern::new(location);
         match self.working_directories.get(herd) {
-            Some(directory) => location.resolve(&directory.path),
+            Some(directory) => location.resolve(&directory.path.to_string_lossy()),
             None => location,
         }
     }
@@ -197,7 +214,7 @@ impl DatasetIndex {
         let below = self
             .by_prefix
             .range(&prefix..)
-            .take_while(|(key, _)| prefix.contains(key))
+            .take_while(|(key, _)| key.starts_with(&prefix))
             .map(|(_, datasets)| datasets);
 
         let candidates = above.chain(below).flatten();
@@ -217,13 +234,14 @@ impl DatasetIndex {
     }
 
     /// Another herd in whose private data directory a resolved location is.
-    pub(crate) fn other_tenant(
+    pub(crate) fn owner_of_directory(
         &self,
         herd: &HerdId,
         location: &LocationPattern,
     ) -> Option<&HerdId> {
-        let is_inside = |directory: &WorkingDirectory| {
-            directory.is_private && LocationPattern::new(&directory.path).contains(location)
+        let is_inside = |directory: &HerdDirectory| {
+            directory.is_private
+                && location.starts_with(&LocationPattern::new(&directory.path.to_string_lossy()))
         };
         if self.working_directories.get(herd).is_some_and(is_inside) || !location.is_local() {
             return None;
@@ -232,6 +250,25 @@ impl DatasetIndex {
         let mut directories = self.working_directories.iter();
         let found = directories.find(|(id, it)| id.name() != herd.name() && is_inside(it));
         found.map(|(id, _)| id)
+    }
+
+    /// Whether a dataset is at an absolute path that its owner has on no known agent.
+    pub(crate) fn is_unwritable(&self, dataset: &Dataset) -> bool {
+        let mut available = self
+            .sources
+            .known_offers()
+            .flat_map(|offer| available_to(dataset.owner.name(), offer));
+        let location = &dataset.location;
+        location.is_local()
+            && !location.is_relative()
+            && !available
+                .any(|it| location.starts_with(&LocationPattern::new(&it.path.to_string_lossy())))
+    }
+
+    /// Whether a scenario of `reader` reads a dataset without a grant.
+    pub(crate) fn lacks_grant(&self, reader: &HerdId, scenario: &DeployedScenario) -> bool {
+        self.read_by(reader, scenario)
+            .any(|it| !self.may_read(reader, it))
     }
 
     pub(crate) fn may_read(&self, reader: &HerdId, dataset: &Dataset) -> bool {
@@ -245,8 +282,8 @@ impl DatasetIndex {
         let covers = |granted: &str| {
             let pattern = LocationPattern::new(granted);
             granted == "*"
-                || pattern.contains(&dataset.declared)
-                || pattern.contains(&dataset.location)
+                || dataset.declared.starts_with(&pattern)
+                || dataset.location.starts_with(&pattern)
         };
 
         match herd(owner) {
@@ -283,51 +320,77 @@ impl DatasetIndex {
         required
     }
 
-    /// The datasets of others that a run of `herd` can reach on an agent with `directories`: those in
-    /// the herd's directories, and those at the `used` locations. `None` stands for any location.
+    /// The datasets and inputs of others that a run of `herd` can reach on an agent with `directories`.
+    /// `used` has the run's locations, or is `None` if it can use any.
     pub(crate) fn foreign_to(
         &self,
         herd: &HerdId,
         used: Option<Vec<&str>>,
         directories: &[DataDirectory],
     ) -> Vec<ForeignDataset> {
+        let reach = RunReach::new(herd, used, directories);
+
+        let mut foreign = Vec::new();
+        for (other, inputs) in self.external_inputs.iter().filter(|(id, _)| *id != herd) {
+            let local = working_directory(other.name(), directories);
+            let root = local.as_ref().or(self.working_directories.get(other));
+            let root = root.and_then(|it| it.path.to_str()).unwrap_or_default();
+
+            // Most herds have only relative paths, in a directory that is out of reach.
+            let is_near = !root.is_empty() && reach.includes(&LocationPattern::new(root));
+            let describe = |location: &LocationPattern| {
+                let resolved = (is_near || !location.is_relative()).then(|| location.resolve(root));
+                Some(ForeignDataset {
+                    location: resolved.filter(|it| reach.includes(it))?.to_string(),
+                    herd: other.name().to_owned(),
+                    environment: other.environment().to_owned(),
+                    ..ForeignDataset::default()
+                })
+            };
+
+            for dataset in self.owned_by(other) {
+                foreign.extend(describe(&dataset.location).map(|found| ForeignDataset {
+                    is_readable: self.may_read(herd, dataset),
+                    ..found
+                }));
+            }
+
+            // The herd still writes those of its own datasets that another one reads.
+            let is_own = |input: &LocationPattern| {
+                let read = self.overlapping(&self.resolve(other, &input.to_string()));
+                read.iter().any(|dataset| dataset.owner == *herd)
+            };
+            for input in inputs {
+                let found = describe(input).filter(|_| !is_own(input));
+                foreign.extend(found.map(|found| ForeignDataset {
+                    is_input: true,
+                    ..found
+                }));
+            }
+        }
+        foreign
+    }
+}
+
+/// The directories of a run's herd, and the locations that it uses. `None` stands for all locations.
+struct RunReach(Option<Vec<LocationPattern>>);
+
+impl RunReach {
+    fn new(herd: &HerdId, used: Option<Vec<&str>>, directories: &[DataDirectory]) -> Self {
         let own = available_to(herd.name(), directories).into_iter();
-        let own: Vec<String> = own.map(|(path, _)| path.display().to_string()).collect();
+        let own: Vec<String> = own.map(|it| it.path.display().to_string()).collect();
         let root = own.first().map_or("", String::as_str);
-        let reach: Option<Vec<LocationPattern>> = used.map(|used| {
+
+        Self(used.map(|used| {
             let locations = own.iter().map(String::as_str).chain(used);
             locations
                 .map(|it| LocationPattern::new(it).resolve(root))
                 .collect()
-        });
-        let is_within_reach = |location: &LocationPattern| {
-            let reach = reach.as_ref();
-            reach.is_none_or(|reach| reach.iter().any(|it| it.overlaps(location)))
-        };
+        }))
+    }
 
-        let mut foreign = Vec::new();
-        for (owner, datasets) in self.by_owner.iter().filter(|(owner, _)| *owner != herd) {
-            let local = WorkingDirectory::among(owner.name(), directories);
-            let root = local.as_ref().or(self.working_directories.get(owner));
-            let root = root.map_or("", |directory| &directory.path);
-
-            // Most herds have only relative paths, in a directory that is out of reach.
-            let is_near = !root.is_empty() && is_within_reach(&LocationPattern::new(root));
-            for dataset in datasets
-                .iter()
-                .filter(|it| is_near || !it.location.is_relative())
-            {
-                let location = dataset.location.resolve(root);
-                if is_within_reach(&location) {
-                    foreign.push(ForeignDataset {
-                        location: location.to_string(),
-                        herd: owner.name().to_owned(),
-                        environment: owner.environment().to_owned(),
-                        is_readable: self.may_read(herd, dataset),
-                    });
-                }
-            }
-        }
-        foreign
+    fn includes(&self, location: &LocationPattern) -> bool {
+        let reach = self.0.as_ref();
+        reach.is_none_or(|reach| reach.iter().any(|it| it.overlaps(location)))
     }
 }

@@ -47,13 +47,57 @@ impl DatasetChange {
         }
     }
 
-    /// The first rule that the deployment breaks. An administrator may claim a location that others
-    /// already read, so that they cannot block it.
+    /// The first rule that the deployment breaks. Only an administrator may claim what others already
+    /// read, or a path that no known agent offers.
     pub(crate) fn conflict(&self, is_admin: bool) -> Option<OwnershipConflict> {
-        self.second_writer()
+        let claim = || {
+            self.claim_on_inputs()
+                .or_else(|| self.claim_on_foreign_path())
+        };
+        self.write_to_state()
+            .or_else(|| self.second_writer())
             .or_else(|| self.read_without_grant())
-            .or_else(|| self.claim_on_inputs().filter(|_| !is_admin))
             .or_else(|| self.trigger_cycle())
+            .or_else(|| (!is_admin).then(claim)?)
+    }
+
+    /// Whether the deployment adds this dataset.
+    fn is_new(&self, dataset: &Dataset) -> bool {
+        let owned = self.before.owned_by(&dataset.owner);
+        dataset.deployment.id() == self.desired.id()
+            && !owned.iter().any(|it| it.location == dataset.location)
+    }
+
+    /// A herd cannot write outside of its directories, but would still own the location.
+    fn claim_on_foreign_path(&self) -> Option<OwnershipConflict> {
+        let herds = self.desired.herds();
+        let mut datasets = herds.iter().flat_map(|herd| self.after.owned_by(herd));
+        let dataset = datasets.find(|it| self.after.is_unwritable(it) && self.is_new(it))?;
+
+        Some(OwnershipConflict {
+            reason: format!(
+                "`{}` cannot write `{}`, which is outside the data directories of its herd",
+                dataset.scenario, dataset.location
+            ),
+            herd: dataset.owner.clone(),
+            other: dataset.owner.clone(),
+        })
+    }
+
+    /// The state of a dataset lies beside it, and so outside of its location.
+    fn write_to_state(&self) -> Option<OwnershipConflict> {
+        let herds = self.desired.herds();
+        let mut datasets = herds.iter().flat_map(|herd| self.after.owned_by(herd));
+        let dataset = datasets.find(|it| it.location.is_reserved())?;
+
+        Some(OwnershipConflict {
+            reason: format!(
+                "`{}` cannot write `{}`, because that directory holds the state of datasets",
+                dataset.scenario, dataset.location
+            ),
+            herd: dataset.owner.clone(),
+            other: dataset.owner.clone(),
+        })
     }
 
     fn second_writer(&self) -> Option<OwnershipConflict> {
@@ -64,7 +108,7 @@ impl DatasetChange {
             let (herd, location) = (&dataset.owner, &dataset.resolved);
             let overlapping = self.after.overlapping(location).into_iter();
             let writer = overlapping.map(|it| &it.owner).find(|owner| *owner != herd);
-            let other = writer.or_else(|| self.after.other_tenant(herd, location))?;
+            let other = writer.or_else(|| self.after.owner_of_directory(herd, location))?;
 
             let next = if other.name() == herd.name() {
                 format!(
@@ -109,7 +153,7 @@ impl DatasetChange {
                 let is_dataset = read.iter().any(|it| it.resolved.contains(&location));
                 if let Some(other) = self
                     .after
-                    .other_tenant(&herd, &location)
+                    .owner_of_directory(&herd, &location)
                     .filter(|_| !is_dataset)
                 {
                     let reason = format!(
@@ -129,30 +173,22 @@ impl DatasetChange {
         None
     }
 
-    /// A new dataset at a location that another deployment reads, which would lose its input.
+    /// A new dataset at a location that another deployment reads, whose input it would replace.
     fn claim_on_inputs(&self) -> Option<OwnershipConflict> {
-        let id = self.desired.id();
-        let is_new = |dataset: &Dataset| {
-            let owned = self.before.owned_by(&dataset.owner);
-            !owned.iter().any(|it| it.location == dataset.location)
-        };
-
         let others = self.after.sources.deployments.values();
-        for deployment in others.filter(|deployment| deployment.id() != id) {
+        for deployment in others.filter(|deployment| deployment.id() != self.desired.id()) {
             for deployed in deployment.scenarios.values() {
                 let other = deployment.herd(&deployed.herd);
-                let claimed = self.after.read_by(&other, deployed).find(|dataset| {
-                    dataset.deployment.id() == id
-                        && !self.after.may_read(&other, dataset)
-                        && is_new(dataset)
-                });
+                let claimed = self
+                    .after
+                    .read_by(&other, deployed)
+                    .find(|it| self.is_new(it));
 
                 if let Some(dataset) = claimed {
                     let reason = format!(
-                        "`{}` cannot write `{}`, which the herd {other} already reads; {}",
-                        dataset.scenario,
-                        dataset.location,
-                        how_to_grant(&other, dataset)
+                        "`{}` cannot write `{}`, which the herd {other} already reads; only an \
+                         administrator can apply this",
+                        dataset.scenario, dataset.location
                     );
                     let herd = dataset.owner.clone();
                     return Some(OwnershipConflict {

@@ -6,21 +6,38 @@
 use super::deployment::{Deployment, release_table};
 use crate::store::table::{Key, Protobuf, Table};
 use crate::store::{Barn, BarnError};
-use runi_api::v1::Policy;
 use runi_api::v1::policy::Gitops;
+use runi_api::v1::{ListPoliciesResponse, Policy};
 use runi_lang::workspace::manifest::{self, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey};
 use runi_model::name::slug;
 use runi_model::scalar::{Date, SemanticVersion};
 use runi_sbom::TrustPolicy;
 use std::collections::BTreeMap;
 
-pub(crate) const POLICIES: Table<str, Policy, Protobuf> = Table::new("policies/");
+/// The policies of each environment.
+pub(crate) const POLICIES: Table<str, ListPoliciesResponse, Protobuf> = Table::new("policies/");
 
 /// The name under which the key of a GitOps build is trusted.
 const BUILD_KEY: &str = "a build of the cluster";
 
-pub(crate) fn policy_key(environment: &str) -> Key<Policy, Protobuf> {
+pub(crate) fn policy_key(environment: &str) -> Key<ListPoliciesResponse, Protobuf> {
     POLICIES.key(&slug(environment))
+}
+
+/// The policy that applies to a workspace, and the revision of its environment's policies. Once an
+/// environment has any, a workspace that none covers gets one that trusts nobody.
+pub(crate) fn policy_for(
+    barn: &Barn,
+    environment: &str,
+    workspace: &str,
+) -> Result<Option<(Policy, u64)>, BarnError> {
+    let Some((stored, revision)) = policy_key(environment).get(barn)? else {
+        return Ok(None);
+    };
+
+    let scoped_to = |name: &str| stored.policies.iter().find(|it| it.workspace == name);
+    let policy = scoped_to(&slug(workspace)).or_else(|| scoped_to(""));
+    Ok(Some((policy.cloned().unwrap_or_default(), revision)))
 }
 
 /// Why a policy cannot be set.

@@ -97,10 +97,13 @@ impl NodeRegistry {
         recipients: Recipients,
     ) {
         let recipients = Arc::new(recipients);
+        let mut generation = None;
         loop {
             // Copies of a replica that is cut off would displace backups without adding anything.
             if self.barn.has_leader()
-                && let Err(error) = self.back_up_if_due(&name, &schedule, &recipients).await
+                && let Err(error) = self
+                    .back_up_if_due(&name, &schedule, &recipients, &mut generation)
+                    .await
             {
                 let directory = schedule.directory.display();
                 tracing::warn!(target: "runi::waiting", "cannot back up to `{directory}`: {error}");
@@ -109,16 +112,22 @@ impl NodeRegistry {
         }
     }
 
+    /// A rotation makes a backup due, because nodes would not trust a cluster that is restored with
+    /// older keys. `generation` is that of the last check.
     async fn back_up_if_due(
         &self,
         name: &str,
         schedule: &BackupSchedule,
         recipients: &Arc<Recipients>,
+        generation: &mut Option<u32>,
     ) -> Result<(), BarnError> {
+        let current = self.vault.keyring()?.current.number;
+        let has_rotated = *generation.get_or_insert(current) != current;
+
         let directory = &schedule.directory;
         std::fs::create_dir_all(directory)?;
         let earlier = backups_of(name, directory)?;
-        if let Some(newest) = earlier.last() {
+        if let Some(newest) = earlier.last().filter(|_| !has_rotated) {
             let age = newest.metadata()?.modified()?.elapsed();
             if age.is_ok_and(|age| age < schedule.interval) {
                 return Ok(());
@@ -129,6 +138,7 @@ impl NodeRegistry {
         let path = directory.join(format!("{name}.{time}.backup"));
         let backup = self.write_backup(Arc::clone(recipients), directory).await?;
         backup.persist(&path).map_err(io::Error::from)?;
+        *generation = Some(current);
 
         let expired = earlier.iter().filter(|old| **old != path).rev();
         for old in expired.skip(schedule.keep.get() - 1) {

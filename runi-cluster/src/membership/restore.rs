@@ -44,7 +44,7 @@ struct RestoredState {
 
 /// Prepares `directory` so that the next [`crate::ClusterServer::start`] bootstraps a cluster from
 /// `source`. Accounts, secrets and agents stay valid. The keys rotate, so the old servers are shut
-/// out, and must rejoin.
+/// out, and must rejoin. So must agents and clients that have seen a rotation that `source` lacks.
 ///
 /// # Errors
 /// When the directory is in use, or the source cannot be decrypted or read by this version.

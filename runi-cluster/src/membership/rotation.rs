@@ -4,6 +4,7 @@
 use super::registry::{NodeRegistry, recipients};
 use crate::auth::audit::record;
 use crate::auth::keyring::TOKEN_KEY_GRACE;
+use crate::auth::tokens::without_signed_tokens;
 use crate::auth::vault::write_keyring;
 use crate::store::Transaction;
 use runi_api::v1::Keys;
@@ -18,6 +19,7 @@ impl NodeRegistry {
             self.barn.catch_up().await?;
             let (transaction, grace) = if is_compromised {
                 let revocation = self.without_join_tokens(Transaction::default())?;
+                let revocation = without_signed_tokens(&self.barn, revocation)?;
                 let revocation = record(revocation, by, "declared the cluster's keys compromised")?;
                 (revocation, Duration::ZERO)
             } else {

@@ -83,24 +83,17 @@ impl AgentPool {
         agent.map(|it| it.directories.clone()).unwrap_or_default()
     }
 
-    /// The distinct lists of data directories that agents have, without their ids.
-    pub(crate) fn layouts(&self) -> Vec<Vec<DataDirectory>> {
+    /// The distinct lists of data directories that agents have. Those of agents that are trusted with
+    /// only some herds come last, so that they do not decide where the others are.
+    pub(crate) fn offered_directories(&self) -> Vec<Vec<DataDirectory>> {
         let connected = lock(&self.connected);
-        let mut agents: Vec<&AgentConnection> = connected.values().collect();
-        // An agent that is trusted with only some herds must not decide where the others are.
-        agents.sort_by_key(|agent| !agent.offer.herds.iter().any(|herd| herd == "*"));
-
-        let mut layouts = Vec::new();
-        for agent in agents {
-            let directories = agent.directories.iter();
-            let layout =
-                directories.map(|it| DataDirectory::new(it.scope.clone(), it.path.clone()));
-            let layout: Vec<DataDirectory> = layout.collect();
-            if !layouts.contains(&layout) {
-                layouts.push(layout);
-            }
-        }
-        layouts
+        let is_restricted = |agent: &AgentConnection| !agent.offer.herds.iter().any(|it| it == "*");
+        let distinct: BTreeSet<(bool, &Vec<DataDirectory>)> = connected
+            .values()
+            .filter(|agent| !agent.orders.is_closed())
+            .map(|agent| (is_restricted(agent), &agent.directories))
+            .collect();
+        distinct.into_iter().map(|(_, it)| it.clone()).collect()
     }
 
     pub(crate) fn disconnect(&self, name: &str) {

@@ -50,7 +50,8 @@ pub(crate) struct Controller {
 pub(crate) async fn run(controller: Controller) {
     let mut revisions = controller.barn.revisions();
     let mut known = Servers::default();
-    let (mut seen, mut is_due, mut last_gc) = (0, true, (Instant::now(), 0));
+    let (mut seen, mut is_due) = (0, true);
+    let (mut collected_at, mut collected_revision) = (Instant::now(), 0);
     let mut history = StartHistory::default();
     let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
 
@@ -96,13 +97,15 @@ pub(crate) async fn run(controller: Controller) {
             }
 
             // A run takes several revisions, so a busy cluster exceeds its retention only slightly.
-            let changes = revision.saturating_sub(last_gc.1);
-            if last_gc.0.elapsed() > GC_INTERVAL || changes > controller.retention.runs.get() as u64
+            let changes = revision.saturating_sub(collected_revision);
+            if collected_at.elapsed() > GC_INTERVAL
+                || changes > controller.retention.runs.get() as u64
             {
                 let collected = collect_garbage(&controller.barn, &controller.retention).await;
-                last_gc = (Instant::now(), *controller.barn.revisions().borrow());
+                (collected_at, collected_revision) =
+                    (Instant::now(), *controller.barn.revisions().borrow());
                 if let Err(error) = collected {
-                    tracing::warn!(%error, "garbage collection failed");
+                    tracing::warn!(target: "runi::waiting", "cannot delete or archive old records: {error}");
                 }
             }
         } else {

@@ -31,17 +31,20 @@ impl DatasetRegistry {
     pub(crate) fn index(&self) -> Result<Arc<DatasetIndex>, BarnError> {
         let barn = &self.barn;
         let mut cached = runi_model::lock(&self.cached);
-        let (revision, layouts) = (*barn.revisions().borrow(), self.agents.layouts());
+        let (revision, offers) = (
+            *barn.revisions().borrow(),
+            self.agents.offered_directories(),
+        );
 
         let current = cached.take().filter(|(index, seen)| {
-            index.sources.layouts == layouts
+            index.sources.offers == offers
                 && !DEPLOYMENTS.changed_since(barn, *seen)
                 && !HERDS.changed_since(barn, *seen)
                 && !STORAGE.changed_since(barn, *seen)
         });
         let index = match current {
             Some((index, _)) => index,
-            None => Arc::new(DatasetIndex::new(DatasetSources::load(barn, layouts)?)),
+            None => Arc::new(DatasetIndex::new(DatasetSources::load(barn, offers)?)),
         };
 
         *cached = Some((Arc::clone(&index), revision));

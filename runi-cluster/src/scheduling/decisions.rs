@@ -35,6 +35,7 @@ pub(crate) struct RoundRecorder {
     pub id: String,
     load: ClusterLoad,
     requests: Vec<PlacementRequest>,
+    has_decisions: bool,
 }
 
 impl RoundRecorder {
@@ -43,17 +44,24 @@ impl RoundRecorder {
             id: Uuid::now_v7().to_string(),
             load,
             requests: Vec::new(),
+            has_decisions: false,
         }
     }
 
     /// Records a request. Every placed request must be added, because it affects later ones.
     pub(crate) fn add(&mut self, request: PlacementRequest) {
+        self.has_decisions = true;
+        self.requests.push(request);
+    }
+
+    /// Records a request whose outcome is not new, but which affects later ones.
+    pub(crate) fn add_context(&mut self, request: PlacementRequest) {
         self.requests.push(request);
     }
 
     /// Stores the round, unless it has no new decisions. Call this before any run refers to it.
     pub(crate) async fn store(self, barn: &Barn, nodes: &[AgentNode]) -> Result<(), BarnError> {
-        if self.requests.is_empty() {
+        if !self.has_decisions {
             return Ok(());
         }
 

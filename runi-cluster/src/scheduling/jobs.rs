@@ -145,7 +145,7 @@ impl RunManager {
         let key = DIRECTORIES
             .under(&HerdPath::of(run))
             .under(&run.scenario)
-            .key(id);
+            .key(&id);
         if key.row(&self.barn)?.is_some() {
             return Ok(transaction);
         }
@@ -153,7 +153,7 @@ impl RunManager {
             &key,
             &UsedDirectory {
                 scenario: run.scenario.clone(),
-                id: id.to_owned(),
+                id,
                 agent: run.agent.clone(),
             },
         ))

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 /// How long an agent may be disconnected before its runs are rescheduled.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
+const LOST_GRANT: &str = "it reads a dataset for which its herd has no read grant";
 /// Concurrent writes share one Raft flush.
 const MAX_CONCURRENT_WRITES: usize = 256;
 
@@ -58,6 +59,14 @@ pub(crate) async fn run_round(
     for (run, revision) in queue {
         if let Some(reason) = round.streams.stops.get(&run.id) {
             controller.runs.stop_stream(run, revision, reason).await?;
+        } else if run.state() == State::Running
+            && run.cancelled_by.is_empty()
+            && round.has_lost_grant(&run)
+        {
+            controller
+                .runs
+                .stop_stream(run, revision, LOST_GRANT)
+                .await?;
         } else if run.state() == State::Running {
             recover_if_lost(controller, run, revision).await?;
         } else if run.state() == State::Waiting {
@@ -244,6 +253,22 @@ impl<'c> SchedulingRound<'c> {
         }
     }
 
+    /// Whether a run is a stream whose read grant was revoked. Other runs end soon, and their agents
+    /// check each start.
+    fn has_lost_grant(&self, run: &Run) -> bool {
+        let deployed = || {
+            let id = EnvironmentId::new(&run.workspace, &run.environment);
+            self.datasets
+                .sources
+                .deployments
+                .get(&id)?
+                .scenarios
+                .get(&run.scenario)
+        };
+        run.following.is_some()
+            && deployed().is_some_and(|it| self.datasets.lacks_grant(&HerdId::of(run), it))
+    }
+
     fn is_superseded(&self, run: &Run) -> bool {
         let newest = self.newest_artifacts.get(&ScenarioId::of(run));
         !uses_latest_version(run)
@@ -275,6 +300,9 @@ impl<'c> SchedulingRound<'c> {
         if !run.interval.is_empty() && !backfill::fits(run, deployed) {
             let reason = "the scenario's interval or herd has changed";
             return Ok(Admission::Skip(reason.to_owned()));
+        }
+        if self.has_lost_grant(run) {
+            return Ok(Admission::Blocked(format!("waiting, because {LOST_GRANT}")));
         }
         if let Some(reason) = self.holds.reason(run, &self.active) {
             return Ok(Admission::Blocked(reason));
@@ -336,14 +364,16 @@ impl<'c> SchedulingRound<'c> {
         let storage = self.storage_of(HerdId::of(&run));
         let request = PlacementRequest {
             storage: self.datasets.required_storage(&storage, deployed),
+            reserves: !self.first_waiting.contains_key(&storage.herd),
             ..PlacementRequest::for_run(&run)
         };
         self.admitted.push(request.clone());
         match self.load.place(&request, &nodes) {
             Ok(placement) => {
                 self.record.add(request);
+                run.agent.clone_from(&placement.agent.name);
                 if !run.job().is_for_herd() {
-                    self.pin(storage, deployed, placement.agent);
+                    self.pin(storage, &run, deployed, placement.agent);
                 }
                 self.assign(run, revision, &placement, deployment, deployed)?;
             }
@@ -366,15 +396,22 @@ impl<'c> SchedulingRound<'c> {
     }
 
     /// Pins the directories to which a scenario writes on this agent.
-    fn pin(&mut self, mut storage: HerdStorage, deployed: &DeployedScenario, agent: &AgentNode) {
-        let mut has_changed = false;
-        for output in &deployed.outputs {
-            let location = LocationPattern::new(&output.location);
-            has_changed |= storage.pin(&location, &agent.name, &agent.directories);
-        }
+    fn pin(
+        &mut self,
+        before: HerdStorage,
+        run: &Run,
+        deployed: &DeployedScenario,
+        agent: &AgentNode,
+    ) {
+        let outputs = deployed.outputs.iter();
+        let outputs: Vec<_> = outputs
+            .map(|it| LocationPattern::new(&it.location))
+            .collect();
 
-        if has_changed {
-            self.pinned.insert(storage.herd.clone(), storage);
+        let mut storage = before.clone();
+        storage.pin(run, &outputs, &agent.directories);
+        if storage != before {
+            self.pinned.insert(before.herd, storage);
         }
     }
 
@@ -398,6 +435,9 @@ impl<'c> SchedulingRound<'c> {
         let decision = outcome(Err(wait));
         let reason = format!("{decision}{hint}");
         if run.reason == reason {
+            if request.reserves {
+                self.record.add_context(request);
+            }
             return;
         }
 
@@ -426,7 +466,6 @@ impl<'c> SchedulingRound<'c> {
             add_event(&mut run, warning);
         }
 
-        run.agent.clone_from(&placement.agent.name);
         for (executor, node) in run.executors.iter_mut().zip(&placement.executors) {
             executor.agent.clone_from(&node.name);
         }

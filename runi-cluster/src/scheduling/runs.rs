@@ -176,7 +176,14 @@ pub(crate) fn mark_lost(run: &mut Run, why: &str) {
 
 /// Requeues a run that its agent could not start, so that another agent can try.
 pub(crate) fn mark_not_started(run: &mut Run, reason: &str) {
-    if !run.cancelled_by.is_empty() || run.attempt >= MAX_ATTEMPTS {
+    if !run.cancelled_by.is_empty() {
+        return change(
+            run,
+            State::Cancelled,
+            format!("cancelled by {}", run.cancelled_by),
+        );
+    }
+    if run.attempt >= MAX_ATTEMPTS {
         return change(run, State::Failed, reason);
     }
 

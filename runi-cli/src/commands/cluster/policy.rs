@@ -8,7 +8,7 @@ use crate::shell::{Shell, StatusTone};
 use crate::{artifact, files};
 use clap::{Args, Subcommand, ValueEnum};
 use runi_api::v1::policy::Gitops;
-use runi_api::v1::{ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
+use runi_api::v1::{ListPoliciesRequest, Policy, RemovePolicyRequest, SetPolicyRequest};
 use runi_model::name::slug;
 use std::path::PathBuf;
 use toml_edit::DocumentMut;
@@ -20,15 +20,19 @@ pub(crate) enum PolicyCommand {
     /// Show the policies
     #[command(after_help = "Examples:\n  runi cluster policy show --env prod")]
     Show(FormatArgs),
-    /// Let an environment accept artifacts that any account has signed
+    /// Remove a policy; without any, an environment accepts what any account has signed
     #[command(after_help = "Examples:\n  runi cluster policy remove --env staging")]
-    Remove,
+    Remove {
+        /// Workspace whose policy to remove (default: the policy for all workspaces)
+        #[arg(long, value_name = "NAME")]
+        workspace: Option<String>,
+    },
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The policy applies to every apply, rollback and GitOps sync in the environment. Only \
-administrators can set it.
+The policy applies to every apply, rollback and GitOps sync in the environment. If the file names a \
+workspace, it applies only to that one. Only administrators can set it.
 
 Examples:
   runi cluster policy set Runi.toml --env prod
@@ -59,13 +63,14 @@ impl PolicyCommand {
         match self {
             Self::Set(args) => set(args, &cluster, global, shell)?,
             Self::Show(args) => show(args, &cluster, global, shell)?,
-            Self::Remove => {
+            Self::Remove { workspace } => {
                 let request = RemovePolicyRequest {
                     environment: named_environment(global)?,
+                    workspace: workspace.clone().unwrap_or_default(),
                 };
-                cluster.call(async |client| client.remove_policy(request.clone()).await)?;
-                let removed = format!("the policy of `{}`", request.environment);
-                shell.status(StatusTone::Good, "Removed", &removed);
+                let removed =
+                    cluster.call(async |client| client.remove_policy(request.clone()).await)?;
+                shell.status(StatusTone::Good, "Removed", &describe(&removed));
             }
         }
         Ok(Exit::Ok)
@@ -102,6 +107,7 @@ fn set(
     };
     let request = SetPolicyRequest {
         environment,
+        workspace: trust.workspace.unwrap_or_default(),
         settings: settings.to_string(),
         trusted_root: trust.trusted_root.unwrap_or_default(),
         gitops: gitops.into(),
@@ -110,9 +116,15 @@ fn set(
         client.set_policy(request.clone()).await
     })?;
 
-    let set = format!("the policy of `{}`", policy.environment);
-    shell.status(StatusTone::Good, "Set", &set);
+    shell.status(StatusTone::Good, "Set", &describe(&policy));
     Ok(())
+}
+
+fn describe(policy: &Policy) -> String {
+    match policy.workspace.as_str() {
+        "" => format!("the policy of `{}` for all workspaces", policy.environment),
+        name => format!("the policy of `{}` for `{name}`", policy.environment),
+    }
 }
 
 fn show(
@@ -137,7 +149,7 @@ fn show(
     for policy in policies {
         shell.print(&format!(
             "# {}: set by {} at {}; GitOps builds are {}\n{}\n",
-            policy.environment,
+            describe(&policy),
             policy.changed_by,
             time(policy.changed),
             policy.gitops().as_str_name().to_lowercase(),

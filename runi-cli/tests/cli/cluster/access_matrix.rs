@@ -60,7 +60,7 @@ enum Rule {
 
 /// The rule and the request of a call. Requests leave the state unchanged, or are idempotent.
 fn describe(call: &str, target: &Target) -> (Rule, Value) {
-    use Rule::{Administrator, Authenticated, Lists, Needs, NeedsBoth};
+    use Rule::{Authenticated, Lists, Needs, NeedsBoth};
     let Target {
         workspace,
         herd,
@@ -142,6 +142,21 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
         "ListDatasets" => (Lists(ReadCatalog), json!({})),
         "ListRuns" => (Lists(ReadRuns), json!({"pageSize": 1000})),
 
+        _ => describe_unscoped(call, target),
+    }
+}
+
+/// Like [`describe`], for the calls whose outcome no single permission decides.
+fn describe_unscoped(call: &str, target: &Target) -> (Rule, Value) {
+    use Rule::{Administrator, Authenticated};
+    let Target {
+        workspace,
+        herd,
+        environment,
+        ..
+    } = target;
+
+    match call {
         "GetPage" => (Authenticated, json!({"name": "index.html"})),
         "CheckAccess" => (
             Authenticated,
@@ -152,9 +167,10 @@ fn describe(call: &str, target: &Target) -> (Rule, Value) {
             Authenticated,
             json!({"herd": herd, "environment": environment}),
         ),
-        "SyncRepository" | "RemoveRepository" | "ListOverrides" => {
-            (Authenticated, deployment(json!({})))
-        }
+        "SyncRepository" | "RemoveRepository" | "ListOverrides" => (
+            Authenticated,
+            json!({"workspace": workspace, "environment": environment}),
+        ),
         "Approve" | "RevokeToken" => (Authenticated, json!({"id": "none"})),
         "GetStatus" | "ListScenarios" | "ListSchedules" | "ListPolicies" | "ListRepositories"
         | "ListProposals" | "ListTokens" | "CreateToken" | "UploadArtifact" | "WatchRuns"

@@ -219,6 +219,14 @@ fn an_environment_accepts_only_what_its_policy_trusts() {
     }
     assert_eq!(digests[0], digests[1]);
 
+    // A team's policy gives another workspace nothing.
+    let site = Team::new("site", "web", &[copy("visits", "a.csv", "b.csv")]);
+    cluster.rejects(
+        site.root(),
+        &["apply", "--env", "prod"],
+        "verification failed",
+    );
+
     // Not even an administrator can deploy a working copy.
     space.replace("features/all.dsl", "out/pay.csv", "out/new.csv");
     cluster.rejects(root, &["apply", "--env", "prod"], "verification failed");

@@ -29,6 +29,8 @@ Contract: Hashed
   email  string  @pii(email) @mask(hash)
 ";
 
+/// Replaces the start of the roles.
+const READERS: &str = "[readers]\nother = [\"*\"]\n[roles]";
 const ROLES: &str = r#"name = "team"
 [roles]
 owner = { members = ["@ola"], can = ["approve"] }
@@ -93,10 +95,7 @@ Scenario: copy
         &format!("1,{ANN},30\n2,bob@example.com,40\n3,cy@example.com,-4711\n"),
     );
     space.write("herds/other.herd", "name = \"other\"\n");
-    space.write(
-        "herds/team.herd",
-        format!("{ROLES}[readers]\nother = [\"*\"]\n"),
-    );
+    space.replace("herds/team.herd", "[roles]", READERS);
     let root = space.root();
     let cluster = start(root);
     cluster.text(

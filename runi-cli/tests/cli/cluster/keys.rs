@@ -151,6 +151,15 @@ fn runbook_for_a_stolen_server() {
     let expected = cluster.hashes(&team);
     let join_token = cluster.text(root, &["cluster", "join-token"]);
     let before = cluster.own_credentials();
+    let token = cluster
+        .text(root, &["cluster", "auth", "token"])
+        .trim()
+        .to_owned();
+    let scoped = Credentials {
+        token,
+        ..before.clone()
+    };
+    assert!(Cluster::answers(&scoped));
 
     cluster.kill("three");
     let mut thief = Cluster::new();
@@ -162,7 +171,7 @@ fn runbook_for_a_stolen_server() {
     assert_eq!(cluster.hashes(&team), expected);
 
     // Nothing that the old keys have signed is accepted.
-    assert!(!Cluster::answers(&before));
+    assert!(!Cluster::answers(&before) && !Cluster::answers(&scoped));
     let joined = cluster.attempt(
         root,
         "four",
@@ -380,7 +389,7 @@ fn scheduled_backups_are_encrypted_and_restore_the_cluster() {
             state,
         ]
     };
-    cluster.rejects(root, &restore("stranger"), "");
+    cluster.rejects(root, &restore("stranger"), "No matching keys");
     cluster.text(root, &restore("identity"));
     cluster.add("two", root, SERVER);
     assert_eq!(cluster.hashes(&team), expected);
@@ -406,6 +415,21 @@ fn an_access_token_refreshes_itself_until_its_account_is_removed() {
     assert!(!Cluster::answers(&with(
         &first.replace(parts[1], "4102444800")
     )));
+
+    let create = async {
+        let request = api::CreateTokenRequest {
+            seconds: 86_400,
+            ..Default::default()
+        };
+        connect(&with(&first)).unwrap().create_token(request).await
+    };
+    let derived = tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(create)
+        .unwrap()
+        .into_inner();
+    let expires = derived.description.unwrap().expires.unwrap().seconds;
+    assert!(expires <= chrono::Utc::now().timestamp() + 3600);
 
     cluster.text(root, &["cluster", "rotate-keys", "--compromised"]);
     assert!(!Cluster::answers(&with(&first)));

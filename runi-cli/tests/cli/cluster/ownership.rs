@@ -181,6 +181,12 @@ fn herds_do_not_reach_each_others_files_in_a_data_root() {
         ("finance/*/p*.csv", "web/a.csv", "in the data directory of"),
         ("web/in/rows.csv", "finance/out/pay.csv", "cannot write"),
         ("web/in/rows.csv", "finance/in/new.csv", "cannot write"),
+        (
+            "web/in/rows.csv",
+            "hr/a.csv",
+            "outside the data directories",
+        ),
+        ("finance/out[!a]bonus.csv", "web/a.csv", "can allow it with"),
     ] {
         let (from, to) = (teams.path(from), teams.path(to));
         site.relocate(&[("sources.rows", &from), ("sinks.row", &to)]);
@@ -217,6 +223,11 @@ fn a_dataset_has_one_writer_and_its_readers_need_a_grant() {
         ),
         ("web/in/rows.csv", "finance/out/pay.csv", "cannot write"),
         ("web/in/rows.csv", "finance/in/rows.csv", "already reads"),
+        (
+            "web/in/rows.csv",
+            "finance/out/_runi/pay.csv.state",
+            "holds the state",
+        ),
     ] {
         site.write(&[copy("visits", from, to)]);
         site.expect(cluster, &["apply"], 1, error);
@@ -308,6 +319,61 @@ fn another_environment_is_another_owner() {
 }
 
 #[test]
+fn an_alert_or_a_fallback_does_not_open_the_files_of_another_environment() {
+    let teams = TwoTeams::isolated();
+    let TwoTeams {
+        cluster, ledger, ..
+    } = &teams;
+    let (root, daily) = (ledger.root(), "daily/${start}.csv");
+    let pay = copy("pay", "in/rows.csv", daily).replace("  @sink", "  @interval(day)\n  @sink");
+    ledger.write(std::slice::from_ref(&pay));
+    cluster.text(root, &["apply", "--env", "prod", "--remove", "--wait"]);
+
+    // The sink of `pay` makes the source look like the environment's own copy.
+    let manifest = "[env.dev]\noutputs = \"dev\"\n\n[env.prod]";
+    ledger.space.replace("Runi.toml", "[env.prod]", manifest);
+    for (target, error) in [
+        ("daily/a.jsonl", "cannot read"),
+        ("in/rows.csv", "cannot write"),
+    ] {
+        let alert = format!("  @alert(on=failure, to=\"{target}\")\n");
+        ledger.write(&[
+            pay.clone(),
+            copy("peek", "daily/2*.csv", "out/peek.csv") + &alert,
+        ]);
+        cluster.rejects(root, &["apply", "--wait"], error);
+    }
+    wait_for_file(Path::new(&teams.path("finance/in/rows.csv")), ROWS);
+}
+
+#[test]
+fn a_revoked_grant_stops_a_stream() {
+    let teams = TwoTeams::sharing_a_directory();
+    let TwoTeams {
+        cluster,
+        site,
+        ledger,
+        ..
+    } = &teams;
+    let table =
+        |scenario: String| scenario.replace("@sink(type=csv", "@sink(mode=append, type=delta");
+    ledger.write(&[table(copy("pay", "finance/in/rows.csv", "finance/all"))]);
+    ledger.declare("[readers]\nweb = [\"*\"]");
+    ledger.expect(cluster, &["apply", "--remove", "--wait"], 0, "");
+
+    let stream = table(copy("visits", "finance/all", "web/all"));
+    let stream = stream.replace("@source(type=csv", "@source(stream=true, type=delta");
+    site.write(&[stream]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+
+    ledger.declare("");
+    ledger.expect(cluster, &["apply"], 0, "");
+    cluster.wait_for(site.root(), &["runs", "ps"], |text| {
+        text.contains("waiting, because it reads")
+    });
+}
+
+#[test]
 fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there() {
     let teams = TwoTeams::isolated();
     let TwoTeams {
@@ -322,7 +388,12 @@ fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there()
     );
 
     site.write(&[follow("report", "in/rows.csv", "out/report.csv")]);
-    site.expect(cluster, &["plan"], 0, "no scenario in the cluster writes");
+    site.expect(
+        cluster,
+        &["apply", "--remove", "--wait"],
+        0,
+        "no scenario in the cluster writes",
+    );
 
     teams.grant("web = [\"out\"]");
     site.relocate(&[("sources.rows", &pay)]);

@@ -80,7 +80,8 @@ fn a_run_that_cannot_start_moves_to_another_agent() {
     let mut cluster = Cluster::start(root);
     cluster.rejects(root, &["apply", "--wait"], "cannot use");
 
-    let data = ["--data", ".", "--data", elsewhere.path().to_str().unwrap()];
+    // The failed attempts must not have pinned the herd to the disk of `one`.
+    let data = ["--data", elsewhere.path().to_str().unwrap()];
     cluster.add_agent_with("two", root, &data);
     cluster.text(root, &["runs", "trigger", "--wait"]);
     let run = cluster.all_runs(root).remove(1);
@@ -159,7 +160,7 @@ fn a_hostile_workspace_is_not_compiled_in_the_leader() {
     );
     team.space.replace("features/all.dsl", "  @sink", &step);
     cluster.expect("stranger", root, &["plan"], 1, "role");
-    cluster.run_as("finance-owner", root, &["plan"]);
+    cluster.expect("finance-owner", root, &["plan"], 0, "~ pay");
 
     assert!(
         peak_kib() - before < 100 << 10,

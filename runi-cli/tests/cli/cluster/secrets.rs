@@ -262,7 +262,7 @@ fn ask_with_scenarios(cluster: &Cluster, rival: &Space) {
     // It takes the name of the workspace, too.
     fs::remove_file(rival.path("herds/rival.herd")).unwrap();
     rival.replace("Runi.toml", "rival", "team");
-    rejected("no role in the herd `team`");
+    rejected("no role in a herd of the workspace `team`");
 }
 
 fn code<T>(answer: Result<T, Status>) -> Code {

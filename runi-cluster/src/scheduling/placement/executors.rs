@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies nodes that can work on the same run.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum NodeGroup<'n> {
+enum NodeGroup {
     /// Reachable nodes, for a run that needs no data directory.
     Reachable,
     /// Reachable nodes that have the data directory with this id.
-    SharedDirectory(&'n str),
+    SharedDirectory(String),
     /// Only the node with this index.
     Alone(usize),
 }
@@ -38,7 +38,7 @@ impl ClusterLoad {
         nodes: &'n [AgentNode],
     ) -> Result<Placement<'n>, WaitReason> {
         let placed = share
-            .arrange(request, nodes, &self.used)
+            .arrange(request, nodes, &self.used_for(&request.herd_id(), nodes))
             .and_then(|indexes| {
                 let mut chosen = indexes.iter().filter_map(|index| nodes.get(*index));
                 let placement = Placement {
@@ -92,7 +92,7 @@ fn groups<'n>(
     nodes: &'n [AgentNode],
     used: &[ResourceAmount],
 ) -> Vec<Vec<Candidate<'n>>> {
-    let mut groups: BTreeMap<NodeGroup<'n>, Vec<Candidate<'n>>> = BTreeMap::new();
+    let mut groups: BTreeMap<NodeGroup, Vec<Candidate<'n>>> = BTreeMap::new();
     for (index, (node, used)) in nodes.iter().zip(used).enumerate() {
         let group = match working_directory_id(&request.herd, &node.directories) {
             _ if !node.is_reachable => NodeGroup::Alone(index),
@@ -115,7 +115,7 @@ fn groups<'n>(
 impl HerdShare {
     /// The node index for each part of the request, in the group that spreads it over the most
     /// nodes.
-    fn arrange(
+    pub(super) fn arrange(
         &self,
         request: &PlacementRequest,
         nodes: &[AgentNode],

@@ -10,7 +10,7 @@ use crate::store::keys::HerdId;
 use crate::store::runs::reserved;
 use runi_api::v1::{Priority, Resources, Run};
 use runi_lang::workspace::herd::{Herd, HerdQuotas};
-use runi_model::data_directory::{DataDirectory, available_to};
+use runi_model::data_directory::{DataDirectory, working_directory};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,9 +73,8 @@ pub(crate) struct AgentNode {
 }
 
 /// Identifies the directory against which a herd's relative paths resolve.
-pub(crate) fn working_directory_id<'d>(herd: &str, all: &'d [DataDirectory]) -> Option<&'d str> {
-    let (_, directory) = available_to(herd, all).into_iter().next()?;
-    directory.ids.first().map(String::as_str)
+pub(crate) fn working_directory_id(herd: &str, all: &[DataDirectory]) -> Option<String> {
+    working_directory(herd, all)?.ids.pop_first()
 }
 
 /// A herd's placement constraints and current usage.
@@ -109,6 +108,9 @@ pub(crate) struct PlacementRequest {
     /// The agents on which it could not start.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failed_on: BTreeSet<String>,
+    /// Whether it reserves nodes for its herd if it has to wait for capacity.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserves: bool,
 }
 
 impl PlacementRequest {
@@ -126,6 +128,7 @@ impl PlacementRequest {
             executors,
             uses_only_object_stores: run.uses_only_object_stores,
             storage: Vec::new(),
+            reserves: false,
             failed_on: run.start_failures.keys().cloned().collect(),
         }
     }
@@ -137,7 +140,7 @@ impl PlacementRequest {
     fn missing_storage(&self, node: &AgentNode) -> Option<&PinnedDirectory> {
         self.storage
             .iter()
-            .find(|it| !it.is_among(&node.directories))
+            .find(|it| it.find_among(&node.directories).is_none())
     }
 
     /// The run itself, and then its executors.
@@ -188,6 +191,10 @@ enum PlacementObstacle {
 pub(crate) struct ClusterLoad {
     /// The allocated resources, by node index.
     used: Vec<ResourceAmount>,
+    /// The part of `used` that streams have, which does not become free.
+    used_by_streams: Vec<ResourceAmount>,
+    /// The nodes that are kept for a waiting run of one herd, by index.
+    reserved: BTreeMap<usize, HerdId>,
     herds: BTreeMap<HerdId, HerdShare>,
 }
 
@@ -210,6 +217,8 @@ impl ClusterLoad {
             .collect();
         let mut load = Self {
             used: vec![ResourceAmount::default(); nodes.len()],
+            used_by_streams: vec![ResourceAmount::default(); nodes.len()],
+            reserved: BTreeMap::new(),
             herds,
         };
 
@@ -223,6 +232,11 @@ impl ClusterLoad {
                 &PlacementRequest::for_run(run),
                 reserved(run).map(|(agent, _)| indexes.get(agent).copied()),
             );
+
+            let index = indexes.get(&run.agent).filter(|_| run.following.is_some());
+            if let Some(used) = index.and_then(|index| load.used_by_streams.get_mut(*index)) {
+                *used = used.plus(ResourceAmount::from_limits(run.limits));
+            }
         }
         load
     }
@@ -244,7 +258,19 @@ impl ClusterLoad {
         share.slices += 1;
     }
 
-    /// Allocates a run to an agent, or explains why it must wait. The load is unchanged on failure.
+    /// The allocations as a herd sees them: nodes that are reserved for others are full.
+    fn used_for(&self, herd: &HerdId, nodes: &[AgentNode]) -> Vec<ResourceAmount> {
+        let seen = |(index, (node, used)): (usize, (&AgentNode, &ResourceAmount))| match self
+            .reserved
+            .get(&index)
+        {
+            Some(holder) if holder != herd => node.capacity,
+            _ => *used,
+        };
+        nodes.iter().zip(&self.used).enumerate().map(seen).collect()
+    }
+
+    /// Allocates a run to an agent, or explains why it must wait.
     ///
     /// Uses best-fit bin packing, which keeps capacity free for large runs.
     pub(crate) fn place<'n>(
@@ -259,8 +285,28 @@ impl ClusterLoad {
             .unwrap_or_default();
         share.check_quotas(request)?;
 
+        let placed = self.place_within_quotas(&share, request, nodes);
+        // Otherwise, the small runs of other herds would take all capacity as it becomes free.
+        if request.reserves && matches!(placed, Err(WaitReason::ForRuns(_))) {
+            let chosen = share.arrange(request, nodes, &self.used_by_streams);
+            for index in chosen.into_iter().flatten() {
+                self.reserved
+                    .entry(index)
+                    .or_insert_with(|| request.herd_id());
+            }
+        }
+        placed
+    }
+
+    fn place_within_quotas<'n>(
+        &mut self,
+        share: &HerdShare,
+        request: &PlacementRequest,
+        nodes: &'n [AgentNode],
+    ) -> Result<Placement<'n>, WaitReason> {
+        let used = self.used_for(&request.herd_id(), nodes);
         let evaluated = || {
-            nodes.iter().zip(&self.used).map(|(node, used)| {
+            nodes.iter().zip(&used).map(|(node, used)| {
                 (
                     node,
                     *used,
@@ -285,7 +331,7 @@ impl ClusterLoad {
         };
 
         if !request.executors.is_empty() {
-            return self.place_with_executors(&share, request, nodes);
+            return self.place_with_executors(share, request, nodes);
         }
         self.count(request, [Some(index)]);
         Ok(Placement {
@@ -321,9 +367,10 @@ impl ClusterLoad {
             .get(&request.herd_id())
             .cloned()
             .unwrap_or_default();
+        let used = self.used_for(&request.herd_id(), nodes);
         let mut evaluated: Vec<_> = nodes
             .iter()
-            .zip(&self.used)
+            .zip(&used)
             .map(|(node, used)| {
                 (
                     share.obstacle(request, request.needs, node, *used),
@@ -506,9 +553,9 @@ fn wait_for_storage(pinned: &PinnedDirectory) -> String {
         ..
     } = pinned;
     format!(
-        "waiting for an agent with the disk on which the herd `{herd}` has its datasets: `{}` on \
-         `{agent}`; share or move it with its `.runi`, or if it is lost, run `touch \
-         .runi/directories/{}` in its replacement",
+        "waiting for an agent with the directory in which the herd `{herd}` has its datasets: `{}` \
+         on `{agent}`; share or move it with its `.runi`, or declare it lost with `touch \
+         .runi/directories/{}` in the herd's new directory",
         directory.path.display(),
         directory.ids.first().map_or("", String::as_str)
     )

@@ -45,6 +45,28 @@ fn decide(size: u64, herd: &Herd, running: &[Run], nodes: &[AgentNode]) -> Strin
 }
 
 #[test]
+fn a_large_run_keeps_other_herds_off_the_node_that_it_waits_for() {
+    let nodes = [node("a", "eu")];
+    let request = |size, herd: &str| PlacementRequest {
+        herd: herd.to_owned(),
+        reserves: true,
+        ..PlacementRequest::for_run(&run(size, ""))
+    };
+    let admits_another_herd = |running: Run| {
+        let mut load = ClusterLoad::new(&nodes, [], [running].iter());
+        assert!(load.place(&request(4000, "web"), &nodes).is_err());
+        load.place(&request(1000, "shop"), &nodes).is_ok()
+    };
+
+    assert!(!admits_another_herd(run(1000, "a")));
+    // Waiting would be in vain, because a stream does not end.
+    assert!(admits_another_herd(Run {
+        following: Some(Default::default()),
+        ..run(1000, "a")
+    }));
+}
+
+#[test]
 fn the_fullest_agent_with_room_is_chosen() {
     let nodes = [node("a", "eu"), node("b", "eu"), node("c", "eu")];
     let choose = |size| decide(size, &shop(), &[run(2000, "b"), run(3500, "c")], &nodes);

@@ -2,6 +2,7 @@
 
 use super::caller;
 use crate::catalog::metadata;
+use crate::deploy::storage::release_pins;
 use crate::scheduling::runs::{add_event, change, mark_lost, mark_not_started};
 use crate::scheduling::usage::end_attempt;
 use crate::server::cluster::Cluster;
@@ -14,6 +15,7 @@ use prost::Message;
 use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Order, Run, order};
+use runi_model::record::RunRecord;
 use runi_telemetry::{EndCause, WorkSummary};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -83,6 +85,12 @@ impl AgentsService {
         }
         Ok(())
     }
+}
+
+/// Whether a failed run has ended before its first row, such as for a missing input.
+fn has_read_nothing(record: &str) -> bool {
+    let record = serde_json::from_str::<RunRecord>(record);
+    record.is_ok_and(|record| record.rows_read() == 0 && record.outputs.is_empty())
 }
 
 fn reassigned() -> Status {
@@ -390,6 +398,9 @@ impl api::agents_server::Agents for AgentsService {
                 },
             );
 
+            if state == State::Failed && (is_agent_fault || has_read_nothing(&record)) {
+                release_pins(&self.0.barn, &run).await?;
+            }
             if was_stopped {
                 mark_lost(&mut run, &format!("the agent `{name}` was stopped"));
             } else if is_agent_fault && state == State::Failed {

@@ -11,7 +11,7 @@ use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment, deployme
 use crate::deploy::drift;
 use crate::deploy::herds::{HerdUpdate, herds_of};
 use crate::deploy::ownership::DatasetChange;
-use crate::deploy::policy::{self, policy_key};
+use crate::deploy::policy::{self, policy_for, policy_key};
 use crate::server::cluster::Cluster;
 use crate::store::keys::HerdId;
 use crate::util::blocking;
@@ -194,7 +194,8 @@ async fn enforce_policy(
     previous: Option<&Deployment>,
     request: &MakePlanRequest,
 ) -> Result<u64, Status> {
-    let Some((policy, revision)) = policy_key(&desired.environment).get(&cluster.barn)? else {
+    let policy = policy_for(&cluster.barn, &desired.environment, &desired.workspace)?;
+    let Some((policy, revision)) = policy else {
         return Ok(0);
     };
 

@@ -8,7 +8,7 @@ use crate::auth::accounts::is_name;
 use crate::auth::audit::{AuditReaders, record_for};
 use crate::auth::herds::deployed_herds;
 use crate::deploy::deployment::DEPLOYMENTS;
-use crate::deploy::policy::{self, POLICIES, policy_key};
+use crate::deploy::policy::{self, POLICIES, policy_for, policy_key};
 use crate::server::cluster::Cluster;
 use crate::store::{BarnError, Transaction};
 use crate::util::{invalid_argument, now};
@@ -38,6 +38,7 @@ pub(super) async fn set_policy(
 
     let policy = Policy {
         environment: environment.clone(),
+        workspace: slug(&request.workspace),
         gitops: request.gitops().into(),
         settings: request.settings,
         trusted_root: request.trusted_root,
@@ -47,25 +48,25 @@ pub(super) async fn set_policy(
     policy::validate(&policy).map_err(invalid_argument)?;
 
     let action = format!(
-        "set the policy of `{environment}` to the settings with the BLAKE3 hash {}; GitOps builds \
-         are {}",
+        "set {} to the settings with the BLAKE3 hash {}; GitOps builds are {}",
+        describe(&environment, &policy.workspace),
         blake3::hash(policy.settings.as_bytes()),
         policy.gitops().as_str_name().to_lowercase()
     );
-    let transaction = Transaction::default().put(&policy_key(&environment), &policy);
-    let readers = readers(cluster, &environment)?;
-    let transaction = record_for(readers, transaction, &caller.name, action)?;
-    cluster.barn.commit(transaction).await?;
+    let change = (policy.workspace.as_str(), Some(policy.clone()));
+    replace(cluster, &environment, change, &caller.name, &action).await?;
 
     let mut warnings = ResponseWarnings::default();
     for deployment in DEPLOYMENTS.values(&cluster.barn)? {
         if slug(&deployment.environment) != environment {
             continue;
         }
-        let violation = cluster.artifacts.violation(&deployment.artifact, &policy);
+        let applied = policy_for(&cluster.barn, &environment, &deployment.workspace)?;
+        let applied = applied.unwrap_or_default().0;
+        let violation = cluster.artifacts.violation(&deployment.artifact, &applied);
         warnings.extend(violation.await?.map(|_| {
             format!(
-                "`{}` runs {}, which this policy rejects; it keeps running until another artifact \
+                "`{}` runs {}, which is no longer trusted; it keeps running until another artifact \
                  is applied",
                 deployment.workspace, deployment.artifact
             )
@@ -81,8 +82,9 @@ pub(super) async fn list_policies(
 ) -> RpcResult<api::ListPoliciesResponse> {
     require_any_role(cluster, &caller(&request)?, "list policies").await?;
     cluster.barn.catch_up().await?;
+    let stored = POLICIES.values(&cluster.barn)?.into_iter();
     Ok(Response::new(api::ListPoliciesResponse {
-        policies: POLICIES.values(&cluster.barn)?,
+        policies: stored.flat_map(|it| it.policies).collect(),
     }))
 }
 
@@ -91,18 +93,59 @@ pub(super) async fn remove_policy(
     request: Request<api::RemovePolicyRequest>,
 ) -> RpcResult<Policy> {
     let caller = require_admin(cluster, &request, "remove policies").await?;
-    let environment = slug(&request.into_inner().environment);
-    let key = policy_key(&environment);
+    let request = request.into_inner();
+    let (environment, workspace) = (slug(&request.environment), slug(&request.workspace));
 
-    cluster.barn.catch_up().await?;
-    let policy = key
-        .value(&cluster.barn)?
-        .ok_or_else(|| Status::not_found(format!("`{environment}` has no policy")))?;
+    let action = format!("removed {}", describe(&environment, &workspace));
+    let removed = replace(
+        cluster,
+        &environment,
+        (&workspace, None),
+        &caller.name,
+        &action,
+    )
+    .await?;
+    Ok(Response::new(removed.unwrap_or_default()))
+}
 
-    let action = format!("removed the policy of `{environment}`");
-    let removal = Transaction::default().remove(key);
-    let readers = readers(cluster, &environment)?;
-    let removal = record_for(readers, removal, &caller.name, action)?;
-    cluster.barn.commit(removal).await?;
-    Ok(Response::new(policy))
+fn describe(environment: &str, workspace: &str) -> String {
+    match workspace {
+        "" => format!("the policy of `{environment}`"),
+        _ => format!("the policy of `{environment}` for `{workspace}`"),
+    }
+}
+
+/// Sets or removes the policy for a workspace, and returns the earlier one.
+async fn replace(
+    cluster: &Cluster,
+    environment: &str,
+    (workspace, policy): (&str, Option<Policy>),
+    by: &str,
+    action: &str,
+) -> Result<Option<Policy>, Status> {
+    let key = policy_key(environment);
+    loop {
+        cluster.barn.catch_up().await?;
+        let (mut stored, revision) = key.get(&cluster.barn)?.unwrap_or_default();
+        let is_replaced = |it: &mut Policy| it.workspace == workspace;
+        let earlier = stored.policies.extract_if(.., is_replaced).next();
+        if earlier.is_none() && policy.is_none() {
+            return Err(Status::not_found(format!(
+                "{} does not exist; see `runi cluster policy show`",
+                describe(environment, workspace)
+            )));
+        }
+        stored.policies.extend(policy.clone());
+
+        let unchanged = Transaction::default().require(&key, revision);
+        let transaction = if stored.policies.is_empty() {
+            unchanged.remove(&key)
+        } else {
+            unchanged.put(&key, &stored)
+        };
+        let transaction = record_for(readers(cluster, environment)?, transaction, by, action)?;
+        if cluster.barn.commit(transaction).await?.committed {
+            return Ok(earlier);
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use super::accounts::{check_signing_key, permissions};
 use super::warnings::unknown_herds;
 use super::{RpcResult, caller};
+use crate::auth::Auth;
 use crate::auth::accounts::is_name;
 use crate::auth::audit::MAX_RECORDS_PER_MINUTE;
 use crate::auth::tokens::TokenScope;
@@ -31,6 +32,7 @@ pub(super) async fn create_token(
         seconds,
         signing_key,
         environments,
+        refresh_token,
     } = request.into_inner();
 
     if caller.scope.is_some() {
@@ -53,6 +55,8 @@ pub(super) async fn create_token(
              cluster auth add`",
         ));
     }
+    let valid = valid.min(Auth::max_derived_ttl(&caller, &refresh_token));
+
     if herds.len() > MAX_HERDS || !herds.iter().all(|herd| is_name(herd)) {
         return Err(Status::invalid_argument(format!(
             "specify at most {MAX_HERDS} herds as `runi runs ps` shows them, or none for all \

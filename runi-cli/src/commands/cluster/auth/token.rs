@@ -94,6 +94,11 @@ pub(crate) fn create(
         can: args.can.clone(),
         seconds: args.seconds,
         signing_key,
+        refresh_token: cluster
+            .login()
+            .refresh_token()
+            .unwrap_or_default()
+            .to_owned(),
     };
     let created = cluster.call_and_warn(shell, async |client| {
         client.create_token(request.clone()).await
