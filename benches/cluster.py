@@ -215,7 +215,7 @@ def start(args, _):
     (root / "data").mkdir(parents=True, exist_ok=True)
     (root / "root").mkdir(exist_ok=True)
     mount = {"target": str(root / "data"), "base": str(root), "path": "data", "writable": True}
-    paths = {"root": str(root / "data"), "mounts": [mount], "mount_point": str(root / "root"), "groups": [], "files": {}}
+    paths = {"root": str(root / "data"), "mounts": [mount], "hidden": [], "mount_point": str(root / "root"), "groups": [], "files": {}}
     text = json.dumps({**paths, "hostname": "start", "network": False, "hosts": [], "temporary": 1 << 29, "arguments": ["--version"], "secrets": {}}).encode()
     shown = [part for path in (args.runi, "/usr", "/lib", "/lib64") for part in ("--ro-bind", path, path)]
     isolated = ["bwrap", "--unshare-all", "--die-with-parent", "--cap-drop", "ALL", "--tmpfs", "/tmp", *shown, "--bind", root / "data", root / "data", "--chdir", root / "data"]
@@ -271,16 +271,40 @@ def plan(args, stack):
     table(("runi plan, s", "median", "all"), (f"{args.features} unchanged scenarios", f"{statistics.median(times):.2f}", ", ".join(f"{one:.2f}" for one in times)))
 
 
-def placements(args, stack):
-    """Independent scenarios on simulated agents, which accept runs and do nothing."""
-    workspace = args.work / "placements"
-    files = {"Runi.toml": '[workspace]\nname = "placements"\n', "contracts/row.contract": "Contract: Row\n  id  int64\n"}
-    for file in range(args.runs // 100):
+def independent_scenarios(workspace, count):
+    files = {"Runi.toml": f'[workspace]\nname = "{workspace.name}"\n', "contracts/row.contract": "Contract: Row\n  id  int64\n"}
+    for file in range(count // 100):
         scenario = '\nScenario: Copy {0}\n  @source(type=csv, path="data/rows.csv", contract=Row) as rows\n  @sink(type=csv, path="out/{0}.csv", contract=Row)\n'
         files[f"features/f{file}.dsl"] = f"Feature: F{file}\n" + "".join(scenario.format(file * 100 + number) for number in range(100))
     for name, text in files.items():
         (workspace / name).parent.mkdir(parents=True, exist_ok=True)
         (workspace / name).write_text(text)
+    return workspace
+
+
+def history(args, stack):
+    """The memory and disk usage of a server, while a simulated agent completes runs."""
+    workspace = independent_scenarios(args.work / "history", 100)
+    cluster = Runi(args, stack, 1)
+    cluster.run("cluster", "drain", "m0")
+    worker = subprocess.Popen([args.load, "worker", cluster.run("cluster", "join-token", "--agent").strip()])
+    stack.callback(worker.kill)
+    cluster.run("apply", "--wait", cwd=workspace)
+
+    rows = []
+    for runs in range(200, args.history + 1, 100):
+        cluster.run("runs", "trigger", "--wait", cwd=workspace)
+        if runs % (args.history // 8) == 0:
+            memory = re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{cluster.processes[0].pid}/status").read_text())[1]
+            disk = subprocess.check_output(["du", "-sk", cluster.work / "state-0"]).split()[0]
+            rows.append((f"{runs:,}", f"{int(memory) / 1000:.0f}", f"{int(disk) / 1000:.0f}"))
+            print(*rows[-1], sep="; ", file=sys.stderr)
+    table(("runs", "memory without files, MB", "disk, MB"), *rows)
+
+
+def placements(args, stack):
+    """Independent scenarios on simulated agents, which accept runs and do nothing."""
+    workspace = independent_scenarios(args.work / "placements", args.runs)
     cluster = Runi(args, stack, 1)
     cluster.run("cluster", "drain", "m0")
     token = cluster.run("cluster", "join-token", "--agent").strip()
@@ -293,7 +317,7 @@ def placements(args, stack):
 
 
 def main():
-    parts = {part.__name__: part for part in (calls, failover, idle, start, plan, placements)}
+    parts = {part.__name__: part for part in (calls, failover, idle, start, plan, placements, history)}
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runi", required=True, type=Path)
     parser.add_argument("--load", required=True, type=Path)
@@ -306,6 +330,7 @@ def main():
     parser.add_argument("--features", default=10_000, type=int)
     parser.add_argument("--agents", default=1000, type=int)
     parser.add_argument("--runs", default=10_000, type=int)
+    parser.add_argument("--history", default=40_000, type=int, help="how many runs complete")
     args = parser.parse_args()
     args.runi, args.load, args.work = args.runi.resolve(), args.load.resolve(), args.work.resolve()
     # Members must not outlive this script.

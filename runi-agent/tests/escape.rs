@@ -24,6 +24,10 @@ mod linux {
         ("write an input", "ReadOnlyFilesystem"),
         ("write the root", "ReadOnlyFilesystem"),
         ("read another file of the data directory", "NotFound"),
+        ("read a hidden table", "NotFound"),
+        ("read a hidden file", "UnexpectedEof"),
+        ("write a hidden file", "ReadOnlyFilesystem"),
+        ("remove a hidden file", "ResourceBusy"),
         ("read passwords of the system", "NotFound"),
         ("list processes", "NotFound"),
         ("be process 1", "done"),
@@ -56,6 +60,11 @@ mod linux {
             "write an input" => io(fs::write("input.csv", "1")),
             "write the root" => io(fs::write("/file", "1")),
             "read another file of the data directory" => io(fs::read("other.csv").map(drop)),
+            "read a hidden table" => io(fs::read("out/foreign/part.csv").map(drop)),
+            "read a hidden file" => io(fs::File::open("out/foreign.csv")
+                .and_then(|mut file| std::io::Read::read_exact(&mut file, &mut [0]))),
+            "write a hidden file" => io(fs::write("out/foreign.csv", "1")),
+            "remove a hidden file" => io(fs::remove_file("out/foreign.csv")),
             "read passwords of the system" => io(fs::read("/etc/shadow").map(drop)),
             "list processes" => io(fs::read_dir("/proc").map(drop)),
             "be process 1" => {
@@ -84,6 +93,7 @@ mod linux {
         json!({
             "root": data,
             "mounts": [mount(input, false), mount("out", true)],
+            "hidden": [data.join("out/foreign"), data.join("out/foreign.csv")],
             "mount_point": data.join("root"),
             "groups": [],
             "hostname": "test",
@@ -144,10 +154,15 @@ mod linux {
         }
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
-        for path in ["out", "root"] {
+        for path in ["out", "out/foreign", "root"] {
             fs::create_dir(data.join(path)).unwrap();
         }
-        for path in ["input.csv", "other.csv"] {
+        for path in [
+            "input.csv",
+            "other.csv",
+            "out/foreign.csv",
+            "out/foreign/part.csv",
+        ] {
             fs::write(data.join(path), "id\n1\n").unwrap();
         }
         let host = TcpListener::bind("127.0.0.1:0").unwrap();

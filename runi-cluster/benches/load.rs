@@ -3,6 +3,7 @@
 //! ```text
 //! load KIND ADDRESSES CLIENTS SECONDS [CREDENTIALS]
 //! load agents TOKEN AGENTS RUNS
+//! load worker TOKEN
 //!
 //! load runi-put 127.0.0.1:7411 16 5 ~/.local/state/runi/clusters/local.json
 //! load etcd-read 127.0.0.1:2379,127.0.0.1:2389 16 5
@@ -13,7 +14,8 @@
 //! `max_ms` is the longest time without a leader.
 //!
 //! `agents` joins a cluster with simulated agents, prints `ready`, waits until they have received
-//! `RUNS` runs, and prints the runs per second.
+//! `RUNS` runs, and prints the runs per second. `worker` is one simulated agent that completes each run
+//! at once, with a log of 2 kB, until it is killed.
 #![allow(clippy::print_stdout)] // This is a program.
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,7 +23,8 @@ use http::uri::PathAndQuery;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::nodes_client::NodesClient;
 use runi_api::v1::{
-    CheckAccessRequest, JoinRequest, RegisterRequest, Resources, SetSecretRequest, order,
+    AppendLogRequest, Attempt, CheckAccessRequest, JoinRequest, Order, RegisterRequest,
+    ReportEndRequest, Resources, SetSecretRequest, Start, order, run,
 };
 use runi_api::{Credentials, JoinToken, SERVER_NAME, connect, secure_channel};
 use serde_json::json;
@@ -34,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::client::Grpc;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 const VALUE: [u8; 256] = [b'x'; 256];
@@ -177,18 +180,17 @@ async fn drive(
     Ok(times)
 }
 
-/// Joins a cluster as an agent with 64 cores, which accepts runs and does nothing.
-async fn simulate_agent(
-    join_token: Arc<JoinToken>,
+/// Joins a cluster as an agent with 64 cores, and returns its orders.
+async fn register(
+    join_token: &JoinToken,
     name: String,
-    started: mpsc::UnboundedSender<Instant>,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+) -> Result<(AgentsClient<Channel>, Streaming<Order>), Box<dyn Error + Send + Sync>> {
     let address = join_token
         .addresses
         .first()
         .ok_or("the token has no address")?;
     let mut nodes = NodesClient::new(secure_channel(address, &join_token.ca_certificate)?);
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let joined = nodes
         .join(JoinRequest {
             secret: join_token.secret.clone(),
@@ -218,11 +220,49 @@ async fn simulate_agent(
         herds: vec!["*".to_owned()],
         ..RegisterRequest::default()
     };
-    let mut orders = AgentsClient::new(endpoint.connect().await?)
-        .register(request)
-        .await?
-        .into_inner();
+    let mut client = AgentsClient::new(endpoint.connect().await?);
+    let orders = client.register(request).await?.into_inner();
+    Ok((client, orders))
+}
 
+async fn complete_runs(token: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let (client, mut orders) = register(&token.parse()?, "worker".to_owned()).await?;
+    while let Some(order) = orders.message().await? {
+        let Some(order::Order::Start(Start { run: Some(run), .. })) = order.order else {
+            continue;
+        };
+
+        let attempt = Some(Attempt {
+            run: run.id,
+            number: run.attempt,
+        });
+        let log = AppendLogRequest {
+            attempt: attempt.clone(),
+            offset: 0,
+            text: "a line of the log of a run\n".repeat(75),
+        };
+        let end = ReportEndRequest {
+            attempt,
+            state: run::State::Succeeded.into(),
+            ..ReportEndRequest::default()
+        };
+
+        let mut client = client.clone();
+        tokio::spawn(async move {
+            client.append_log(log).await?;
+            client.report_end(end).await
+        });
+    }
+    Ok(())
+}
+
+/// Simulates an agent that accepts runs and does nothing.
+async fn simulate_agent(
+    join_token: Arc<JoinToken>,
+    name: String,
+    started: mpsc::UnboundedSender<Instant>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let (_, mut orders) = register(&join_token, name).await?;
     tokio::spawn(async move {
         while let Ok(Some(order)) = orders.message().await {
             if let Some(order::Order::Start(_)) = order.order {
@@ -261,6 +301,13 @@ async fn measure_placement(
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let [kind, token] = arguments.as_slice()
+        && kind == "worker"
+    {
+        return Ok(complete_runs(token)
+            .await
+            .map_err(|error| error.to_string())?);
+    }
     if let [kind, token, agents, runs] = arguments.as_slice()
         && kind == "agents"
     {

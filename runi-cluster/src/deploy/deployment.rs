@@ -68,6 +68,7 @@ pub(crate) struct DeployedScenario {
     /// A hash of the scenario, excluding its schedule and source spans.
     digest: String,
     /// The locations that it reads, after the environment's `outputs` setting is applied.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
     pub outputs: Vec<SinkOutput>,
     /// See [`Pipeline::refreshed_paths`].
@@ -719,6 +720,7 @@ pub(crate) struct SinkOutput {
     /// After the environment's `outputs` setting is applied.
     pub location: String,
     /// The location that the scenario names.
+    #[serde(default)]
     pub declared: String,
     contract: String,
     version: String,

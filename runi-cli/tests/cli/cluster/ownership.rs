@@ -332,17 +332,18 @@ fn an_alert_or_a_fallback_does_not_open_the_files_of_another_environment() {
     // The sink of `pay` makes the source look like the environment's own copy.
     let manifest = "[env.dev]\noutputs = \"dev\"\n\n[env.prod]";
     ledger.space.replace("Runi.toml", "[env.prod]", manifest);
-    for (target, error) in [
-        ("daily/a.jsonl", "cannot read"),
-        ("in/rows.csv", "cannot write"),
-    ] {
-        let alert = format!("  @alert(on=failure, to=\"{target}\")\n");
-        ledger.write(&[
-            pay.clone(),
-            copy("peek", "daily/2*.csv", "out/peek.csv") + &alert,
-        ]);
-        cluster.rejects(root, &["apply", "--wait"], error);
-    }
+    let alert = |target: &str| {
+        format!(
+            "  @alert(on=failure, to=\"{target}\")
+"
+        )
+    };
+    let peek = copy("peek", "daily/2*.csv", "out/peek.csv");
+    ledger.write(&[pay, peek + &alert("daily/a.jsonl")]);
+    cluster.rejects(root, &["apply", "--wait"], "cannot read");
+
+    ledger.write(&[copy("peek", "missing.csv", "out/peek.csv") + &alert("in/rows.csv")]);
+    cluster.rejects(root, &["apply", "--remove", "--wait"], "cannot write");
     wait_for_file(Path::new(&teams.path("finance/in/rows.csv")), ROWS);
 }
 
@@ -492,7 +493,7 @@ fn runs_wait_for_the_disk_that_has_their_datasets() {
     cluster.text(root, &["cluster", "drain", "one", "--wait"]);
     cluster.text(root, &trigger("2025-01-02"));
     cluster.wait_for(root, &["runs", "ps"], |text| {
-        text.contains(&format!("`{first}` on `one`"))
+        text.contains(&format!("`{first}/finance` on `one`"))
     });
 
     let copied = std::process::Command::new("cp")
