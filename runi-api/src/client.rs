@@ -134,10 +134,10 @@ pub fn secure_channel(address: &str, ca_certificate: &str) -> Result<Channel, Er
         .connect_lazy())
 }
 
-/// The system's CAs, if it has any. Tonic's `tls-native-roots` feature would make every client in the
+/// The system's CAs. Tonic's `tls-native-roots` feature would make every client in the
 /// process fail without them, such as those of executors in a slice.
 fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(runi_http::root_certificates().iter().cloned());
     roots
 }

@@ -44,7 +44,7 @@ const CACHE_SIZE: usize = 32 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The metadata of the state machine, as of the last applied entry.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct AppliedState {
     /// The format version. It must remain the first field.
     format: u32,
@@ -54,6 +54,18 @@ pub(super) struct AppliedState {
     pub(super) revision: u64,
     /// The number of records in the audit log, and the hash of the last one.
     pub(super) audited: (u64, [u8; 32]),
+}
+
+impl Default for AppliedState {
+    fn default() -> Self {
+        Self {
+            format: FORMAT,
+            applied: None,
+            servers: StoredMembershipOf::<RaftTypes>::default(),
+            revision: 0,
+            audited: (0, [0; 32]),
+        }
+    }
 }
 
 impl AppliedState {
@@ -216,10 +228,7 @@ pub(super) fn entries_with<'a>(
 fn read_applied_state(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<AppliedState> {
     match table.get(()).map_err(other)? {
         Some(stored) => AppliedState::decode(stored.value()),
-        None => Ok(AppliedState {
-            format: FORMAT,
-            ..AppliedState::default()
-        }),
+        None => Ok(AppliedState::default()),
     }
 }
 

@@ -219,6 +219,7 @@ fn a_server_installs_a_snapshot_and_discards_a_corrupt_one() {
             let mut request =
                 tonic::Request::new(futures::stream::iter([header.clone(), copy.into()]));
             request.metadata_mut().insert(TARGET, 2.into());
+            request.metadata_mut().insert(SENT_FORMAT, FORMAT.into());
             tonic::client::Grpc::new(server.service())
                 .client_streaming(request, SNAPSHOT.parse().unwrap(), BytesCodec)
                 .await

@@ -356,14 +356,11 @@ fn a_revoked_grant_stops_a_stream() {
         ledger,
         ..
     } = &teams;
-    let table =
-        |scenario: String| scenario.replace("@sink(type=csv", "@sink(mode=append, type=delta");
-    ledger.write(&[table(copy("pay", "finance/in/rows.csv", "finance/all"))]);
-    ledger.declare("[readers]\nweb = [\"*\"]");
-    ledger.expect(cluster, &["apply", "--remove", "--wait"], 0, "");
+    teams.grant("web = [\"*\"]");
 
-    let stream = table(copy("visits", "finance/all", "web/all"));
-    let stream = stream.replace("@source(type=csv", "@source(stream=true, type=delta");
+    let stream = copy("visits", "finance/out/p*.csv", "web/all")
+        .replace("@source(", "@source(stream=true, ")
+        .replace("@sink(type=csv", "@sink(mode=append, type=delta");
     site.write(&[stream]);
     site.expect(cluster, &["apply", "--wait"], 0, "");
 
