@@ -21,9 +21,11 @@ import sys
 import time
 import urllib.request
 from contextlib import ExitStack
+from datetime import date, datetime, timedelta
 from pathlib import Path
 
 CLIENTS = (1, 16, 128)
+DAYS = [date(2025, 1, 1) + timedelta(number) for number in range(50)]
 
 
 def wait_until(condition, seconds=60):
@@ -73,8 +75,9 @@ class Cluster:
 class Runi(Cluster):
     name = kind = "runi"
 
-    def __init__(self, args, stack, size):
+    def __init__(self, args, stack, size, options=()):
         super().__init__(args, stack, size)
+        self.options = options
         self.program, self.credentials = args.runi, [self.work / "runi/clusters/local.json"]
         self.environment = {"PATH": os.environ["PATH"], "XDG_STATE_HOME": str(self.work), "NO_COLOR": "1"}
         for number in range(size):
@@ -85,11 +88,14 @@ class Runi(Cluster):
         join = [] if number == 0 or state.exists() else ["--join", self.run("cluster", "join-token").strip()]
         log = self.work / f"{number}.log"
         log.write_text("")
-        self.spawn(number, [self.program, "up", "--rate-limit", "1000000", "--name", f"m{number}", "--listen", self.addresses[number], "--state", state, *join], env=self.environment)
+        self.spawn(number, [self.program, "up", "--rate-limit", "1000000", "--name", f"m{number}", "--listen", self.addresses[number], "--state", state, *join, *self.options], env=self.environment)
         wait_until(lambda: re.search("Ready", log.read_text()))
 
     def run(self, *arguments, **options):
         return subprocess.run([self.program, *arguments], env=self.environment, check=True, capture_output=True, text=True, **{"cwd": self.work, **options}).stdout
+
+    def runs(self):
+        return json.loads(self.run("runs", "--cluster", "--last", "10000", "--format", "json"))
 
     def leader(self):
         return int(re.search(r"^m(\d).* leader ", self.run("cluster", "status"), re.M)[1])
@@ -302,6 +308,76 @@ def history(args, stack):
     table(("runs", "memory without files, MB", "disk, MB"), *rows)
 
 
+def daily_loads(args, cluster, herd, scenarios):
+    """Deploys a workspace whose scenarios mask a file per day, and returns a function that backfills some days."""
+    scenario = (
+        f"\n@herd({herd})\nScenario: Load {{0}}\n"
+        '  @source(type=csv, path="in/${{start}}.csv", contract=Row) as rows\n  @interval(day)\n'
+        '  @sink(type=csv, path="out/{0}/${{start}}.csv", contract=Row)\n'
+    )
+    workspace, data = args.work / herd, args.work / "data" / herd
+    shutil.rmtree(data, ignore_errors=True)
+    files = {
+        workspace / "Runi.toml": f'[workspace]\nname = "{herd}"\n',
+        workspace / "herds/own.herd": f'name = "{herd}"\n',
+        workspace / "contracts/row.contract": "Contract: Row\n  id  int64\n  note  string  @mask(hash)\n",
+        workspace / "features/loads.dsl": "Feature: Loads\n" + "".join(map(scenario.format, range(scenarios))),
+        **{data / f"in/{day}.csv": "id,note\n1,a\n" for day in (*DAYS, date.today() - timedelta(1))},
+    }
+    for path, text in files.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+
+    cluster.run("apply", "--wait", cwd=workspace)
+    return lambda days, *options: cluster.run("runs", "trigger", "--start", str(days[0]), "--end", str(days[-1]), *options, cwd=workspace)
+
+
+def with_data_root(args, stack, size):
+    (args.work / "data").mkdir(parents=True, exist_ok=True)
+    return Runi(args, stack, size, ["--data-root", args.work / "data"])
+
+
+def fairness(args, stack):
+    """Single runs of one herd, while another has queued a backfill of 1,000 runs."""
+    cluster = with_data_root(args, stack, 1)
+    busy, quiet = daily_loads(args, cluster, "busy", 20), daily_loads(args, cluster, "quiet", 1)
+    busy(DAYS)
+    for day in DAYS[:10]:
+        quiet([day], "--wait")
+
+    runs = cluster.runs()
+    queued = sum(run["state"] == "WAITING" for run in runs)
+    assert queued > 500, "the backfill is too fast to be in the way"
+
+    at = lambda run, name: datetime.fromisoformat(run[name]).timestamp()
+    starts = [at(run, "started") for run in runs if run["herd"] == "busy" and "started" in run]
+    singles = [run for run in runs if run["herd"] == "quiet" and at(run, "created") > min(starts)][:10]
+    overtakers = [sum(at(run, "created") < start < at(run, "started") for start in starts) for run in singles]
+    waits = [at(run, "started") - at(run, "created") for run in singles]
+    table(
+        ("single runs", "backfill runs still queued", "backfill runs that started first", "longest wait, s"),
+        (len(singles), queued, ", ".join(map(str, overtakers)), f"{max(waits):.2f}"),
+    )
+
+
+def rotation(args, stack):
+    """Rotates the keys of three servers every second, during a backfill whose runs need a mask key."""
+    cluster = with_data_root(args, stack, 3)
+    daily_loads(args, cluster, "busy", 10)(DAYS)
+
+    rotations = 0
+    while any(run["state"] in ("WAITING", "RUNNING") for run in cluster.runs()):
+        cluster.run("cluster", "rotate-keys")
+        rotations += 1
+        time.sleep(1)
+
+    runs = cluster.runs()
+    outputs = [path.read_text() for path in (args.work / "data/busy/out").glob("*/*.csv")]
+    assert len(outputs) == len(runs) and len(set(outputs)) == 1, "outputs are missing, or their masks differ"
+    failed, retried = sum(run["state"] != "SUCCEEDED" for run in runs), sum(run["attempt"] > 1 for run in runs)
+    table(("rotations", "runs", "failed", "retried"), (rotations, len(runs), failed, retried))
+
+
 def placements(args, stack):
     """Independent scenarios on simulated agents, which accept runs and do nothing."""
     workspace = independent_scenarios(args.work / "placements", args.runs)
@@ -317,7 +393,7 @@ def placements(args, stack):
 
 
 def main():
-    parts = {part.__name__: part for part in (calls, failover, idle, start, plan, placements, history)}
+    parts = {part.__name__: part for part in (calls, failover, idle, start, plan, placements, history, fairness, rotation)}
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runi", required=True, type=Path)
     parser.add_argument("--load", required=True, type=Path)

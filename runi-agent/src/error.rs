@@ -15,7 +15,8 @@ pub enum MountError {
     )]
     NoDataDirectory(String),
     #[error(
-        "the herd `{herd}` cannot use `{path}` on this agent; start the agent with \
+        "the herd `{herd}` cannot use `{path}` on this agent; if it is another herd's dataset, \
+         its owner must grant read access; if no other herd uses it, start the agent with \
          `--data {herd}={path}`"
     )]
     NotAllowed { herd: String, path: PathBuf },

@@ -2,14 +2,14 @@
 
 use crate::agent::AgentOptions;
 use runi_api::v1 as api;
-use runi_model::data_directory::{DataDirectory, DirectoryScope};
+use runi_model::data_directory::{DataDirectory, DirectoryScope, HerdDirectory, available_to};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 /// A subdirectory of a data directory's `.runi`, with one empty file per id. Merged data
 /// directories therefore keep all their ids.
-pub(crate) const IDS: &str = "directories";
+const IDS: &str = "directories";
 
 /// The free space that an agent needs for the artifacts and sockets of runs, in bytes.
 const MIN_FREE_SPACE: u64 = runi_api::MAX_MESSAGE as u64;
@@ -88,8 +88,11 @@ pub(crate) fn with_ids(directory: &DataDirectory) -> DataDirectory {
     }
 
     if directory.scope == DirectoryScope::PerHerd {
+        let of_root = ids.clone();
         for name in names_in(&directory.path) {
-            let own = stored_ids(&directory.path.join(&name));
+            let mut own = stored_ids(&directory.path.join(&name));
+            // The root already implies these.
+            own.retain(|id| !of_root.iter().any(|root| *id == format!("{root}.{name}")));
             ids.extend(own.iter().map(|id| format!("{name}/{id}")));
         }
     }
@@ -97,6 +100,22 @@ pub(crate) fn with_ids(directory: &DataDirectory) -> DataDirectory {
         ids,
         ..directory.clone()
     }
+}
+
+/// Stores the ids that a herd's subdirectory has through its data root, so that it keeps them if it
+/// is moved on its own.
+pub(crate) fn store_inherited_ids(herd: &str, root: &DataDirectory) -> io::Result<()> {
+    let root = DataDirectory {
+        ids: stored_ids(&root.path),
+        ..root.clone()
+    };
+    for HerdDirectory { path, ids, .. } in available_to(herd, &[root]) {
+        let markers = runi_state::create_directory(&path, IDS).map_err(io::Error::other)?;
+        for id in ids.difference(&stored_ids(&path)) {
+            std::fs::write(markers.join(id), "")?;
+        }
+    }
+    Ok(())
 }
 
 fn stored_ids(directory: &Path) -> BTreeSet<String> {

@@ -1,7 +1,7 @@
 //! Erasures and replays, which differ from other runs only in how the slice receives its request
 //! and reports its result.
 
-use crate::health::{IDS, with_ids};
+use crate::health::with_ids;
 use crate::mount_plan::MountPlan;
 use crate::outcome::AttemptOutcome;
 use prost::Message;
@@ -40,18 +40,12 @@ pub(crate) fn out_of_reach(
                       id,
                       agent,
                   }: &UsedDirectory| {
-        let file = mount_plan
-            .root
-            .join(runi_state::DIRECTORY)
-            .join(IDS)
-            .join(id);
         (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !known.contains(id)).then(
             || {
                 format!(
                     "`{scenario}` previously ran on `{agent}` in a data directory that this agent \
-                 cannot access; move its contents to a shared directory or, if it was deleted, \
-                 confirm this there with `touch '{}'`",
-                    file.display()
+                 cannot access; move its contents, with its `.runi`, to a shared directory or, if \
+                 it was deleted, run `runi cluster storage forget {id}`"
                 )
             },
         )

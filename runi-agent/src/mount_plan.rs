@@ -1,11 +1,11 @@
 //! Derives the mounts of a slice: read-only inputs, writable output directories, and state.
 
 use crate::error::MountError;
-use crate::health::IDS;
+use crate::health::store_inherited_ids;
 use crate::ownership::{ForeignDatasets, owner};
 use crate::slice::{Mount, SPILLS};
 use runi_api::v1::{Run, Start};
-use runi_model::data_directory::{DataDirectory, available_to, working_directory};
+use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to, working_directory};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{Pipeline, RecordFormat, scheme};
@@ -55,14 +55,14 @@ impl<'a> MountPlanner<'a> {
         };
 
         // A herd's subdirectory is created on first use, but never a missing data directory.
-        for path in &allowed {
-            let parent = directories
-                .iter()
-                .find(|it| path.parent() == Some(&it.path));
-            if let Some(parent) = parent.filter(|_| !path.exists()) {
-                create(&parent.path, path)?;
-                let _ = runi_state::create_directory(path, IDS);
+        let is_root = |it: &&DataDirectory| it.scope == DirectoryScope::PerHerd;
+        for data_root in directories.iter().filter(is_root) {
+            let is_inside = |path: &&PathBuf| path.parent() == Some(&data_root.path);
+            for path in allowed.iter().filter(is_inside).filter(|it| !it.exists()) {
+                create(&data_root.path, path)?;
             }
+            // A read-only root has no datasets to move.
+            let _ = store_inherited_ids(&run.herd, data_root);
         }
 
         Ok(Self {

@@ -35,6 +35,13 @@ impl DataDirectory {
         Self { scope, path, ids }
     }
 
+    /// Whether it is or contains the directory with this id, or a part of it.
+    #[must_use]
+    pub fn includes(&self, id: &str) -> bool {
+        let mut stored = self.ids.iter().filter_map(|it| it.rsplit('/').next());
+        stored.any(|stored| is_within(id, stored) || is_within(stored, id))
+    }
+
     /// The part of it that a herd can use.
     fn for_herd(&self, herd: &str) -> Option<HerdDirectory> {
         let whole = || HerdDirectory {
@@ -71,6 +78,13 @@ pub struct HerdDirectory {
     pub ids: BTreeSet<String>,
     /// Whether no other herd can use it.
     pub is_private: bool,
+}
+
+/// Whether `id` identifies the directory `outer`, or a herd's subdirectory of it.
+#[must_use]
+pub fn is_within(id: &str, outer: &str) -> bool {
+    id.strip_prefix(outer)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// The directories that a herd can use, in order of precedence.

@@ -65,7 +65,7 @@ pub(super) fn exec(
             .hint("add `version = \"0.1.0\"` under `[workspace]` in Runi.toml"));
     };
 
-    let artifact = artifact::current(global, shell)?;
+    let mut artifact = artifact::current(global, shell)?;
     // Report all problems at once, since changing the version also requires signing again.
     let trust = artifact::trust(None, global)?;
     let verification = verify(&artifact, &trust);
@@ -109,6 +109,8 @@ pub(super) fn exec(
             name(&published)
         );
         shell.note(&text);
+        // Only its digest can be deployed from the registry.
+        artifact = published;
         "Unchanged"
     } else if args.dry_run {
         missing = target.pending_uploads(&artifact)?;

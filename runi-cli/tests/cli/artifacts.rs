@@ -488,6 +488,10 @@ fn a_published_version_never_changes() {
     space.commit("notes");
     user.runi(&space, &["artifact", "sign"]).exits(0);
     publish(0).stderr_has(&["have not changed since", "Unchanged"]);
+    let arguments = ["publish", "--to", text(registry.root()), "--format", "json"];
+    let reported = user.runi(&space, &arguments).exits(0).json();
+    let digest = reported["digest"].as_str().unwrap();
+    assert!(registry.text("orders/index.json").contains(digest));
     assert!(registry.contents("") == contents);
     change("@range(min=0)", "@range(min=0, max=1000000)", "1.0.0");
     publish(1).stderr_has(&["E1105", "1.0.0 was already published"]);

@@ -58,6 +58,7 @@ impl Auth {
         let (existing, revision) =
             existing.map_or((None, 0), |(existing, revision)| (Some(existing), revision));
 
+        let existed = existing.is_some();
         let account = match existing {
             Some(existing) if !existing.provider.is_empty() => {
                 let message = format!(
@@ -97,6 +98,7 @@ impl Auth {
             account: Some(account.to_api(name)),
             token: self.refresh(&refresh_token)?.token,
             refresh_token,
+            existed,
         })
     }
 

@@ -215,6 +215,7 @@ impl Auth {
             account: Some(account.to_api(&name)),
             token,
             refresh_token: String::new(),
+            existed: revision != 0,
         })
     }
 }

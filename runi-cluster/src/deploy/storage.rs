@@ -38,6 +38,11 @@ pub(crate) struct PinnedDirectory {
 }
 
 impl PinnedDirectory {
+    /// The id by which operators name it.
+    pub(crate) fn id(&self) -> &str {
+        self.directory.ids.first().map_or("", String::as_str)
+    }
+
     fn holds(&self, location: &LocationPattern) -> bool {
         if location.is_relative() {
             return self.is_working;

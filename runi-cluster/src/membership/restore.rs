@@ -75,6 +75,10 @@ async fn prepare(
     name: &str,
     protection: &KeyProtection,
 ) -> Result<(), NodeError> {
+    // If this process is killed, the directory must not look new, or a server would bootstrap an
+    // empty cluster in it.
+    store_directory(directory).map_err(restore_error)?;
+
     let (state, keyring) = match source {
         RestoreSource::Backup { file, key } => {
             from_backup(file, key, directory).map_err(|error| in_file(file, error))?

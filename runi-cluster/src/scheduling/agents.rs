@@ -83,6 +83,15 @@ impl AgentPool {
         agent.map(|it| it.directories.clone()).unwrap_or_default()
     }
 
+    pub(crate) fn directories_by_agent(&self) -> BTreeMap<String, Vec<DataDirectory>> {
+        let connected = lock(&self.connected);
+        connected
+            .iter()
+            .filter(|(_, agent)| !agent.orders.is_closed())
+            .map(|(name, agent)| (name.clone(), agent.directories.clone()))
+            .collect()
+    }
+
     /// The distinct lists of data directories that agents have. Those of agents that are trusted with
     /// only some herds come last, so that they do not decide where the others are.
     pub(crate) fn offered_directories(&self) -> Vec<Vec<DataDirectory>> {

@@ -23,7 +23,7 @@ use std::io;
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
 
-const DIRECTORIES: Table<Nested<HerdPath, Nested<str, str>>, UsedDirectory, Protobuf> =
+pub(crate) const DIRECTORIES: Table<Nested<HerdPath, Nested<str, str>>, UsedDirectory, Protobuf> =
     Table::new("directories/");
 
 /// The placeholder scenario name of an erasure. No real scenario can have it.

@@ -14,6 +14,7 @@ pub(crate) mod nodes;
 mod policy;
 mod rollback;
 mod secret;
+mod storage;
 
 use crate::cli::{FormatArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
@@ -36,6 +37,9 @@ pub(crate) enum ClusterCommand {
     Drain(nodes::DrainArgs),
     /// Remove a node
     Remove(nodes::NodeRemoveArgs),
+    /// List the data directories of herds, or declare one lost
+    #[command(subcommand)]
+    Storage(storage::StorageCommand),
     /// Replace the cluster's CA, root key and token keys
     RotateKeys(nodes::RotateKeysArgs),
     /// Back up the cluster state to an encrypted file
@@ -84,6 +88,7 @@ impl ClusterCommand {
             Self::Leave(args) => node::leave(args, global, shell),
             Self::Drain(args) => nodes::drain(args, shell),
             Self::Remove(args) => nodes::remove(args, shell),
+            Self::Storage(command) => command.exec(shell),
             Self::RotateKeys(args) => nodes::rotate_keys(args, shell),
             Self::Backup(args) => nodes::backup(args, global, shell),
             Self::Restore(args) => node::restore(args, global, shell),

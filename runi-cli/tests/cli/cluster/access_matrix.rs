@@ -178,8 +178,9 @@ fn describe_unscoped(call: &str, target: &Target) -> (Rule, Value) {
 
         "SetPolicy" | "RemovePolicy" => (Administrator, json!({"environment": environment})),
         "RemoveAccount" | "DrainNode" | "RemoveNode" => (Administrator, json!({"name": "none"})),
-        "SetPrices" | "CreateAccount" | "ListAccounts" | "TrustProvider" | "RemoveProvider"
-        | "Backup" | "RotateKeys" | "CreateJoinToken" | "RevokeJoinTokens" => {
+        "ForgetStorage" => (Administrator, json!({"id": "none"})),
+        "ListStorage" | "SetPrices" | "CreateAccount" | "ListAccounts" | "TrustProvider"
+        | "RemoveProvider" | "Backup" | "RotateKeys" | "CreateJoinToken" | "RevokeJoinTokens" => {
             (Administrator, json!({}))
         }
 

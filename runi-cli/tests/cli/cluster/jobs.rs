@@ -478,18 +478,18 @@ fn an_erasure_removes_the_files_of_killed_runs_and_waits_for_the_disk_of_its_her
     cluster.text(root, &["cluster", "drain", "one"]);
     let erasure = cluster.start_erasure(ANN);
     cluster.wait_for(root, &["runs", "why", &erasure], |text| {
-        text.contains("`touch ")
+        text.contains("storage forget ")
     });
 
-    // The disk is declared lost.
+    // The server stays, but its disk is replaced.
     let why = cluster.text(root, &["runs", "why", &erasure]);
-    let (marker, _) = why
-        .split_once("`touch ")
-        .unwrap()
-        .1
-        .split_once('`')
-        .unwrap();
-    other.write(marker, "");
+    let (_, advice) = why.split_once("storage forget ").unwrap();
+    let (id, _) = advice.split_once('`').unwrap();
+    std::fs::remove_dir_all(root.join(".runi/directories")).unwrap();
+    cluster.wait_for(root, &["cluster", "storage", "list"], |text| {
+        text.contains("none (was on one)")
+    });
+    cluster.text(root, &["cluster", "storage", "forget", id, "--yes"]);
     let (code, text) = cluster.end_of_job(&erasure);
     assert_eq!(code, 0, "{text}");
     cluster.expect(

@@ -1,6 +1,6 @@
 //! Two teams with separate repositories: who owns a dataset, who may read it, and where it is.
 
-use super::{Cluster, SERVER, TIMEOUT};
+use super::{Cluster, SERVER, TIMEOUT, errors};
 use crate::support::Space;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -508,4 +508,88 @@ fn runs_wait_for_the_disk_that_has_their_datasets() {
         );
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// `finance` has loaded one day on the data root of the agent `old`. The agent `new` has another disk.
+fn cluster_with_two_disks(ledger: &Team, old: &Path, new: &Path) -> Cluster {
+    let root = ledger.root();
+    let mut cluster = Cluster::start(root);
+    cluster.text(root, &["cluster", "drain", "one"]);
+
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
+    let agent = ["cluster", "agent", "--join", token.trim()];
+    let data_root = ["--data-root", old.to_str().unwrap()];
+    put(&old.join("finance/in/rows.csv"), ROWS);
+    cluster.add("old", root, &[&agent[..], &data_root].concat());
+    cluster.text(root, &["apply", "--wait"]);
+
+    let dedicated = format!("finance={}", new.display());
+    put(&new.join("in/rows.csv"), "id,note\n3,c\n");
+    cluster.add("new", root, &[&agent[..], &["--data", &dedicated]].concat());
+    cluster.text(root, &["cluster", "drain", "old", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "pay"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| {
+        text.contains("runi cluster storage forget")
+    });
+    cluster
+}
+
+#[test]
+fn a_herd_can_be_moved_out_of_a_data_root() {
+    let ledger = Team::new(
+        "ledger",
+        "finance",
+        &[copy("pay", "in/rows.csv", "out/pay.csv")],
+    );
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let cluster = cluster_with_two_disks(&ledger, old.path(), new.path());
+
+    for name in ["out", ".runi"] {
+        let target = new.path().join(name);
+        let _ = std::fs::remove_dir_all(&target);
+        std::fs::rename(old.path().join("finance").join(name), target).unwrap();
+    }
+
+    wait_for_file(&new.path().join("out/pay.csv"), "id,note\n3,c\n");
+    let listed = cluster.text(ledger.root(), &["cluster", "storage", "list"]);
+    assert!(
+        listed.contains("finance") && listed.contains("new"),
+        "{listed}"
+    );
+}
+
+#[test]
+fn only_an_administrator_can_forget_a_directory_and_only_if_it_is_lost() {
+    let ledger = Team::new(
+        "ledger",
+        "finance",
+        &[copy("pay", "in/rows.csv", "out/pay.csv")],
+    );
+    let root = ledger.root();
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut cluster = cluster_with_two_disks(&ledger, old.path(), new.path());
+    cluster.add_account(root, "finance-owner");
+
+    let list = ["cluster", "storage", "list", "--format", "json"];
+    let listed: serde_json::Value = serde_json::from_str(&cluster.text(root, &list)).unwrap();
+    assert_eq!(listed[0]["agents"], serde_json::json!(["old"]));
+    let (data_root, _) = listed[0]["id"].as_str().unwrap().split_once('.').unwrap();
+    let forget = ["cluster", "storage", "forget", data_root, "--yes"];
+
+    let refused = errors(&cluster.run(root, &forget));
+    assert!(refused.contains("is not lost"), "{refused}");
+
+    cluster.kill("old");
+    cluster.wait_for(root, &list[..3], |text| text.contains("none (was on old)"));
+    let (code, denied) = cluster.run_as("finance-owner", root, &forget);
+    assert!(code != 0 && denied.contains("administrator"), "{denied}");
+    assert_eq!(cluster.run(root, &forget[..4]).status.code(), Some(2));
+    assert!(cluster.text(root, &list).contains(data_root));
+    assert!(!new.path().join("out").exists());
+
+    cluster.text(root, &forget);
+    wait_for_file(&new.path().join("out/pay.csv"), "id,note\n3,c\n");
+    assert!(!cluster.text(root, &list).contains(data_root));
+    let audit = cluster.text(root, &["cluster", "audit"]);
+    assert!(audit.contains(&format!("{data_root} lost")), "{audit}");
 }

@@ -554,10 +554,10 @@ fn wait_for_storage(pinned: &PinnedDirectory) -> String {
     } = pinned;
     format!(
         "waiting for an agent with the directory in which the herd `{herd}` has its datasets: `{}` \
-         on `{agent}`; share or move it with its `.runi`, or declare it lost with `touch \
-         .runi/directories/{}` in the herd's new directory",
+         on `{agent}`; share or move it with its `.runi`, or, if it is lost, run `runi cluster \
+         storage forget {}`",
         directory.path.display(),
-        directory.ids.first().map_or("", String::as_str)
+        pinned.id()
     )
 }
 

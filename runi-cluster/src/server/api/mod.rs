@@ -22,6 +22,7 @@ mod runs;
 mod schedules;
 mod secrets;
 mod service;
+mod storage;
 mod tokens;
 mod warnings;
 

@@ -2,7 +2,7 @@
 
 use super::{
     RpcResult, accounts, apply, approvals, catalog, cost, deployments, evidence, jobs, nodes,
-    overrides, pages, plans, policies, repositories, runs, schedules, secrets, tokens,
+    overrides, pages, plans, policies, repositories, runs, schedules, secrets, storage, tokens,
 };
 use crate::server::cluster::Cluster;
 use runi_api::v1::{self as api, Run, cluster_server};
@@ -382,6 +382,20 @@ impl cluster_server::Cluster for ClusterService {
         request: Request<api::DrainNodeRequest>,
     ) -> RpcResult<api::DrainNodeResponse> {
         nodes::drain_node(&self.0, request).await
+    }
+
+    async fn list_storage(
+        &self,
+        request: Request<api::ListStorageRequest>,
+    ) -> RpcResult<api::ListStorageResponse> {
+        storage::list_storage(&self.0, request).await
+    }
+
+    async fn forget_storage(
+        &self,
+        request: Request<api::ForgetStorageRequest>,
+    ) -> RpcResult<api::ListStorageResponse> {
+        storage::forget_storage(&self.0, request).await
     }
 
     async fn remove_node(

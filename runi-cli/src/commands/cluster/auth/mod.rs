@@ -223,15 +223,15 @@ fn add_account(
         .for_account(created.token, Some(created.refresh_token), &key)?
         .write_to(&out)?;
 
-    shell.status(
-        StatusTone::Good,
-        "Created",
-        &format!(
-            "the account `{}`, with its credentials in `{}`",
-            args.name,
-            out.display()
-        ),
-    );
+    let (name, out) = (&args.name, out.display());
+    if created.existed {
+        let issued = format!("new credentials for the existing account `{name}` in `{out}`");
+        shell.status(StatusTone::Good, "Created", &issued);
+        shell.note("its earlier credentials stay valid; `runi cluster auth tokens` lists them");
+    } else {
+        let account = format!("the account `{name}`, with its credentials in `{out}`");
+        shell.status(StatusTone::Good, "Created", &account);
+    }
     Ok(())
 }
 

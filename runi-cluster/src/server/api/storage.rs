@@ -1,0 +1,114 @@
+//! The data directories to which herds are pinned.
+
+use super::RpcResult;
+use super::accounts::require_admin;
+use crate::auth::audit::{AuditReaders, record_for};
+use crate::deploy::storage::{PinnedDirectory, STORAGE};
+use crate::scheduling::jobs::DIRECTORIES;
+use crate::server::cluster::Cluster;
+use crate::store::Transaction;
+use crate::store::keys::HerdId;
+use runi_api::v1::{self as api, PinnedStorage};
+use runi_model::data_directory::{DataDirectory, is_within};
+use std::collections::BTreeMap;
+use tonic::{Request, Response, Status};
+
+/// The data directories of the connected agents, by agent.
+type Offers = BTreeMap<String, Vec<DataDirectory>>;
+
+fn describe(herd: &HerdId, pinned: &PinnedDirectory, offers: &Offers) -> PinnedStorage {
+    let holders = offers
+        .iter()
+        .filter(|(_, directories)| pinned.find_among(directories).is_some());
+    PinnedStorage {
+        id: pinned.id().to_owned(),
+        herd: herd.name().to_owned(),
+        environment: herd.environment().to_owned(),
+        path: pinned.directory.path.display().to_string(),
+        first_agent: pinned.agent.clone(),
+        agents: holders.map(|(agent, _)| agent.clone()).collect(),
+    }
+}
+
+pub(super) async fn list_storage(
+    cluster: &Cluster,
+    request: Request<api::ListStorageRequest>,
+) -> RpcResult<api::ListStorageResponse> {
+    require_admin(cluster, &request, "list data directories").await?;
+    cluster.barn.catch_up().await?;
+    let offers = cluster.agents.directories_by_agent();
+
+    let mut directories = Vec::new();
+    for storage in STORAGE.values(&cluster.barn)? {
+        let pinned = storage.directories.iter();
+        directories.extend(pinned.map(|it| describe(&storage.herd, it, &offers)));
+    }
+    Ok(Response::new(api::ListStorageResponse { directories }))
+}
+
+pub(super) async fn forget_storage(
+    cluster: &Cluster,
+    request: Request<api::ForgetStorageRequest>,
+) -> RpcResult<api::ListStorageResponse> {
+    let caller = require_admin(cluster, &request, "forget data directories").await?;
+    let api::ForgetStorageRequest { id, dry_run } = request.into_inner();
+    cluster.barn.catch_up().await?;
+
+    let offers = cluster.agents.directories_by_agent();
+    require_lost(&id, &offers)?;
+
+    let mut transaction = Transaction::default();
+    let mut readers = AuditReaders::new();
+    let mut directories = Vec::new();
+    for row in STORAGE.rows(&cluster.barn)? {
+        let mut storage = row.decode()?;
+        let is_lost = |it: &mut PinnedDirectory| is_within(it.id(), &id);
+        let lost: Vec<PinnedDirectory> = storage.directories.extract_if(.., is_lost).collect();
+        if lost.is_empty() {
+            continue;
+        }
+
+        directories.extend(lost.iter().map(|it| describe(&storage.herd, it, &offers)));
+        readers.insert(storage.herd.clone(), None);
+        let key = STORAGE.key(&storage.herd);
+        transaction = transaction
+            .require(&key, row.revision)
+            .try_put(&key, &storage)?;
+    }
+
+    // Otherwise each erasure would report the directory as not reached.
+    for row in DIRECTORIES.rows(&cluster.barn)? {
+        if is_within(&row.decode()?.id, &id) {
+            transaction = transaction.remove(row.key);
+        }
+    }
+
+    if transaction.is_empty() {
+        return Err(Status::not_found(format!(
+            "no herd has used a data directory with the id `{id}`; see `runi cluster storage list`"
+        )));
+    }
+
+    if !dry_run {
+        let action = format!("declared the data directory {id} lost");
+        let transaction = record_for(readers, transaction, &caller.name, action)?;
+        if !cluster.barn.commit(transaction).await?.committed {
+            return Err(Status::aborted("a run was placed concurrently; try again"));
+        }
+    }
+    Ok(Response::new(api::ListStorageResponse { directories }))
+}
+
+/// A herd that starts over next to its old datasets would split their rows between two disks.
+fn require_lost(id: &str, offers: &Offers) -> Result<(), Status> {
+    for (agent, directories) in offers {
+        if let Some(directory) = directories.iter().find(|it| it.includes(id)) {
+            return Err(Status::failed_precondition(format!(
+                "the data directory is not lost: `{agent}` has it in `{}`; to use it on another \
+                 node, share or move it together with its `.runi`",
+                directory.path.display()
+            )));
+        }
+    }
+    Ok(())
+}
