@@ -362,14 +362,16 @@ pub(crate) fn status_error(status: &Status, address: &str) -> CommandError {
         Code::Internal | Code::ResourceExhausted if status.source().is_none() => {
             CommandError::environment(message)
         }
-        _ if is_leader_unavailable(status) => {
-            CommandError::environment(message).hint("restart the other servers")
-        }
+        _ if is_leader_unavailable(status) => CommandError::environment(message).hint(
+            "restart the other servers; if they are lost, `runi cluster restore --help` shows \
+                 how to recover from this one",
+        ),
         _ if message.contains("invalid peer certificate") => {
             let message = format!("the cluster at `{address}` is not trusted: {message}");
             CommandError::environment(message).hint(
                 "if it was restored from a backup, or has rotated its keys many times, ask an \
-                 administrator for new credentials",
+                 administrator for new credentials; for a certificate of your own CA, set \
+                 `SSL_CERT_FILE`",
             )
         }
         _ => {

@@ -13,6 +13,7 @@ use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
 use runi_api::v1::{ApplyRequest, ListScenariosRequest, Plan, Run, Scenario};
 use std::path::PathBuf;
+use tonic::{Code, Response};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -29,13 +30,26 @@ pub(crate) struct ApplyArgs {
     pub plan: Option<PathBuf>,
     #[command(flatten)]
     pub source: plan::PlanSource,
-    /// Also remove scenarios and herds that the workspace no longer declares
+    #[command(flatten)]
+    pub options: ApplyOptions,
+}
+
+/// The options that `runi apply` shares with `runi cluster rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyOptions {
+    /// Also remove scenarios and herds that the new deployment does not declare
     #[arg(long)]
     pub remove: bool,
+    /// Apply even if this breaks consumers in other deployments
+    #[arg(long)]
+    pub allow_breaking: bool,
     /// Wait for runs to finish and streams to catch up
     #[arg(long)]
     pub wait: bool,
 }
+
+/// How often a plan is made, if the cluster changes before it is applied.
+const PLAN_ATTEMPTS: u32 = 3;
 
 pub(super) fn exec(
     args: &ApplyArgs,
@@ -43,31 +57,68 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let cluster = ClusterSession::connect()?;
-    let plan = match &args.plan {
-        Some(path) => {
-            let path = global.directory().join(path);
-            let bytes = std::fs::read(&path).map_err(CommandError::io("read", &path))?;
-            let damaged = |_| {
-                CommandError::usage(format!("`{}` is not a plan", path.display()))
-                    .hint("`runi plan --out FILE` writes one")
-            };
-            Plan::decode(bytes.as_slice()).map_err(damaged)?
-        }
-        None => plan::make(&cluster, &args.source, global, shell)?,
+    let Some(path) = &args.plan else {
+        let make_plan = || plan::make(&cluster, &args.source, global, shell);
+        return plan_and_execute(&cluster, make_plan, &args.options, shell);
     };
-    execute(&cluster, plan, args.remove, args.wait, shell)
+
+    let path = global.directory().join(path);
+    let bytes = std::fs::read(&path).map_err(CommandError::io("read", &path))?;
+    let plan = Plan::decode(bytes.as_slice()).map_err(|_| {
+        CommandError::usage(format!("`{}` is not a plan", path.display()))
+            .hint("`runi plan --out FILE` writes one")
+    })?;
+    execute(&cluster, &plan, &args.options, shell)?.ok_or_else(stale_plan)
 }
 
-/// Prints a plan, and applies it.
-pub(super) fn execute(
+/// Makes a plan and applies it. A run that ends in between can make it stale, so it tries again.
+pub(super) fn plan_and_execute(
     cluster: &ClusterSession,
-    plan: Plan,
-    remove: bool,
-    wait: bool,
+    make_plan: impl Fn() -> Result<Plan, CommandError>,
+    options: &ApplyOptions,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    plan::print(&plan, shell);
+    for _ in 0..PLAN_ATTEMPTS {
+        if let Some(exit) = execute(cluster, &make_plan()?, options, shell)? {
+            return Ok(exit);
+        }
+        shell.note("the cluster has changed in the meantime");
+    }
+    Err(stale_plan())
+}
 
+fn stale_plan() -> CommandError {
+    CommandError::problems("the cluster has changed since this plan was made; create a new plan")
+}
+
+/// Prints a plan, and applies it. Returns `None` if it is stale.
+fn execute(
+    cluster: &ClusterSession,
+    plan: &Plan,
+    options: &ApplyOptions,
+    shell: &Shell,
+) -> Result<Option<Exit>, CommandError> {
+    plan::print(plan, shell);
+    require_confirmation(plan, options)?;
+
+    let request = idempotent(ApplyRequest {
+        plan: Some(plan.clone()),
+    });
+    let applied = cluster.call(async |client| match client.apply(request()).await {
+        Err(status) if status.code() == Code::Aborted => Ok(Response::new(None)),
+        response => response.map(|response| response.map(Some)),
+    })?;
+    let Some(applied) = applied else {
+        return Ok(None);
+    };
+
+    if plan.actions.is_empty() {
+        warn_about_failed_runs(cluster, plan, shell)?;
+    }
+    report_started(cluster, &applied.runs, options.wait, shell).map(Some)
+}
+
+fn require_confirmation(plan: &Plan, options: &ApplyOptions) -> Result<(), CommandError> {
     let count = |(noun, of_herds): (&str, bool)| {
         let removed = plan
             .actions
@@ -82,7 +133,7 @@ pub(super) fn execute(
         .into_iter()
         .filter_map(count)
         .collect();
-    if !removed.is_empty() && !remove {
+    if !removed.is_empty() && !options.remove {
         let message = format!(
             "the plan removes {} from the cluster",
             removed.join(" and ")
@@ -90,15 +141,13 @@ pub(super) fn execute(
         return Err(CommandError::problems(message).hint("pass `--remove` to confirm"));
     }
 
-    let request = idempotent(ApplyRequest {
-        plan: Some(plan.clone()),
-    });
-    let applied = cluster.call(async |client| client.apply(request()).await)?;
-    if plan.actions.is_empty() {
-        warn_about_failed_runs(cluster, &plan, shell)?;
+    if !plan.broken_consumers.is_empty() && !options.allow_breaking {
+        return Err(
+            CommandError::problems("the plan breaks consumers in other deployments")
+                .hint("update them first, or pass `--allow-breaking` to confirm"),
+        );
     }
-
-    report_started(cluster, &applied.runs, wait, shell)
+    Ok(())
 }
 
 /// Warns about scenarios whose last run failed. `runi apply` does not retry them if the same
@@ -128,8 +177,9 @@ fn warn_about_failed_runs(
         .collect();
     if !failed.is_empty() {
         shell.warn(&format!(
-            "the last runs of {0} have failed; `runi runs trigger {0}` runs them again",
-            failed.join(" ")
+            "the last runs of {0} have failed; `runi runs trigger {0} --env {1}` runs them again",
+            failed.join(" "),
+            plan.environment
         ));
     }
     Ok(())

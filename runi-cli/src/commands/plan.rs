@@ -162,7 +162,7 @@ fn sign_as_account(
     Ok(())
 }
 
-fn upload(
+pub(super) fn upload(
     cluster: &ClusterSession,
     artifact: &Artifact,
     environment: &str,

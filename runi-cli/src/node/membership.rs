@@ -109,13 +109,15 @@ pub(crate) fn restore(
         StatusTone::Good,
         "Restored",
         &format!(
-            "`{}`; `runi up --state {0}` starts the cluster",
+            "`{}` as the node `{name}`; `runi up --state {0}` starts the cluster",
             directory.display()
         ),
     );
-    shell.warn("accounts, tokens and secrets are as the backup or the server last knew them");
+    shell.warn(
+        "deployments, accounts, tokens and secrets are as the backup or the server last knew them",
+    );
     shell.help(
-        "repeat any later revocations and secret changes; an outdated mask key produces \
+        "repeat any later deployments, revocations and secret changes; an outdated mask key produces \
          different hashes",
     );
     shell.help(

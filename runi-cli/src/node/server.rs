@@ -69,6 +69,13 @@ pub(crate) fn run_server(
             );
         }
 
+        if args.node.local.name.is_some() && options.name != server.name() {
+            shell.warn(&format!(
+                "`--name` has no effect, because this node is already called `{}`",
+                server.name()
+            ));
+        }
+
         shell.status(
             StatusTone::Good,
             "Ready",

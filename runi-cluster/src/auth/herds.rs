@@ -8,6 +8,7 @@ use crate::store::table::Table;
 use crate::store::{Barn, BarnError};
 use runi_lang::workspace::herd::ReadGrant;
 use runi_lang::workspace::{Herd, Permission};
+use runi_model::location_pattern::LocationPattern;
 use runi_model::name::slug;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,10 @@ pub(crate) struct DeployedHerd {
     /// The grants that a deployment has removed. Declaring one again has no effect until it is
     /// restored, because a rollback or a stale checkout declares it, too.
     revoked: BTreeSet<Grant>,
+    /// The read grants that a wider one has replaced. They stay in effect while the file covers them,
+    /// even if the wider one is revoked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    subsumed: BTreeSet<Grant>,
 }
 
 /// One unit of access that a herd's file gives.
@@ -52,6 +57,25 @@ impl Grant {
         match self {
             Self::Role { member, .. } => format!("@{member}"),
             Self::Read { reader, .. } => reader.name().to_owned(),
+        }
+    }
+
+    /// Whether this read grant includes all that `other` allows.
+    fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (
+                Self::Read { reader, location },
+                Self::Read {
+                    reader: other_reader,
+                    location: other_location,
+                },
+            ) => {
+                let is_inside = other_location != "*"
+                    && LocationPattern::new(other_location)
+                        .starts_with(&LocationPattern::new(location));
+                reader == other_reader && (location == "*" || is_inside)
+            }
+            _ => false,
         }
     }
 
@@ -98,9 +122,19 @@ impl DeployedHerd {
         let mut next = Self {
             declared: herd,
             revoked: self.revoked.clone(),
+            subsumed: BTreeSet::new(),
         };
-        let removed = &self.declared_grants(environment) - &next.declared_grants(environment);
-        next.revoked.extend(removed);
+
+        let declared = next.declared_grants(environment);
+        let previous = &self.declared_grants(environment) | &self.subsumed;
+        for removed in &previous - &declared {
+            let is_covered = declared.iter().any(|grant| grant.covers(&removed));
+            if is_covered && !self.is_revoked(&removed) {
+                next.subsumed.insert(removed);
+            } else {
+                next.revoked.insert(removed);
+            }
+        }
         next
     }
 
@@ -135,7 +169,16 @@ impl DeployedHerd {
                     location: grant.location.clone(),
                 })
         });
-        effective.map(|grant| grant.location.as_str())
+        let subsumed = self.subsumed.iter().filter_map(move |grant| match grant {
+            Grant::Read {
+                reader: grantee,
+                location,
+            } if grantee == reader => Some(location.as_str()),
+            _ => None,
+        });
+        effective
+            .map(|grant| grant.location.as_str())
+            .chain(subsumed)
     }
 
     pub(crate) fn is_revoked(&self, grant: &Grant) -> bool {
@@ -195,4 +238,43 @@ pub(crate) fn declared_herds(barn: &Barn) -> Result<BTreeMap<HerdId, Herd>, Barn
     Ok(herds
         .filter_map(|(id, herd)| Some((id, herd.declared?)))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What `web` can read after each of these lists of locations was deployed.
+    fn readable_after(deployments: &[&[&str]]) -> Vec<String> {
+        let mut deployed = DeployedHerd::default();
+        for locations in deployments {
+            let grant = |location: &&str| ReadGrant {
+                herd: "web".to_owned(),
+                environment: None,
+                location: (*location).to_owned(),
+            };
+            let herd = Herd {
+                readers: locations.iter().map(grant).collect(),
+                ..Herd::default()
+            };
+            deployed = deployed.redeclared(Some(herd), "prod");
+        }
+
+        let reader = HerdId::new("web", "prod");
+        let readable = deployed.readable_by(&reader, "prod");
+        readable.map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_rollback_keeps_the_access_that_every_version_grants() {
+        assert_eq!(readable_after(&[&["out/a"], &["*"], &["out/a"]]), ["out/a"]);
+        assert_eq!(readable_after(&[&["out"], &["out/a"], &["out"]]), ["out/a"]);
+    }
+
+    #[test]
+    fn a_subsumed_grant_is_revoked_with_the_wider_one() {
+        assert!(readable_after(&[&["out/a"], &["*"], &[]]).is_empty());
+        assert!(readable_after(&[&["out/a"], &["*"], &[], &["out/a"]]).is_empty());
+        assert!(readable_after(&[&["out/a"], &["*"], &[], &["*"]]).is_empty());
+    }
 }

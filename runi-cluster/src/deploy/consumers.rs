@@ -5,13 +5,13 @@ use super::artifacts::ArtifactStore;
 use super::datasets::Dataset;
 use super::deployment::Deployment;
 use super::ownership::DatasetChange;
+use super::sink_change::SinkChange;
 use crate::store::keys::HerdId;
 use crate::util::blocking;
 use runi_api::v1::BrokenConsumer;
-use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{Pipeline, SinkColumn};
-use runi_model::types::widens;
-use std::collections::{BTreeMap, BTreeSet};
+use runi_model::ir::{Pipeline, SinkNode};
+use runi_model::scalar::Date;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -53,11 +53,10 @@ impl PipelineCache<'_> {
         Ok(pipelines.find(|it| it.slug == scenario).cloned())
     }
 
-    async fn columns(&mut self, dataset: &Dataset) -> Result<Vec<SinkColumn>, Status> {
+    async fn sink(&mut self, dataset: &Dataset) -> Result<Option<SinkNode>, Status> {
         let pipeline = self.get(&dataset.deployment, &dataset.scenario).await?;
         let mut sinks = pipeline.iter().flat_map(|pipeline| &pipeline.sinks);
-        let sink = sinks.find(|sink| sink.name == dataset.sink);
-        Ok(sink.map(|sink| sink.columns.clone()).unwrap_or_default())
+        Ok(sinks.find(|sink| sink.name == dataset.sink).cloned())
     }
 }
 
@@ -136,7 +135,10 @@ impl DatasetChange {
             return Ok(Vec::new());
         }
 
-        let (before, after) = (pipelines.columns(old).await?, pipelines.columns(new).await?);
+        let (Some(before), Some(after)) = (pipelines.sink(old).await?, pipelines.sink(new).await?)
+        else {
+            return Ok(Vec::new());
+        };
         let reader = pipelines
             .get(consumer.deployment, consumer.scenario)
             .await?;
@@ -144,51 +146,18 @@ impl DatasetChange {
         let mut reasons = Vec::new();
         for (_, source) in reader.iter().flat_map(|reader| reader.sources()) {
             let location = self.before.resolve(&consumer.herd, &source.location.path);
-            if let Some(binding) = source
-                .contract
-                .as_ref()
-                .filter(|_| location.overlaps(&old.resolved))
-            {
-                let contract = &binding.contract;
-                reasons.extend(&mismatches(contract, &after) - &mismatches(contract, &before));
+            if location.overlaps(&old.resolved) {
+                let change = SinkChange {
+                    before: &before,
+                    after: &after,
+                    reader: &source.location,
+                    reads_part: location != old.resolved,
+                    today: Date::from_unix(chrono::Utc::now().timestamp()),
+                };
+                let contract = source.contract.as_ref().map(|it| &it.contract);
+                reasons.extend(change.regressions(contract));
             }
         }
         Ok(reasons)
     }
-}
-
-/// What a consumer's contract expects, but does not get from these columns.
-fn mismatches(contract: &Contract, columns: &[SinkColumn]) -> BTreeSet<String> {
-    let named = |name: &str| columns.iter().find(|column| column.name == name);
-    let column_of = |field: &Field| {
-        let mut aliases = contract.renamed.iter().filter(|it| it.to == field.name);
-        named(&field.name).or_else(|| aliases.find_map(|alias| named(&alias.from)))
-    };
-
-    let mismatch = |field: &Field| match column_of(field) {
-        None => Some(format!("the column `{}` is no longer written", field.name)),
-        Some(SinkColumn { name, ty, .. }) if !widens(ty, &field.ty) => Some(format!(
-            "the column `{name}` is now `{ty}`, but `{}` expects `{}`",
-            contract.name, field.ty
-        )),
-        Some(column) => (column.nullable && field.is_required()).then(|| {
-            format!(
-                "the column `{}` can now be null, but `{}` requires a value",
-                column.name, contract.name
-            )
-        }),
-    };
-    let mut found: BTreeSet<String> = contract.fields.iter().filter_map(mismatch).collect();
-
-    if contract.drift.extra == OnFail::Fail {
-        let expected: Vec<&SinkColumn> = contract.fields.iter().filter_map(column_of).collect();
-        let extra = columns.iter().filter(|column| !expected.contains(column));
-        found.extend(extra.map(|column| {
-            format!(
-                "`{}` does not allow the new column `{}`",
-                contract.name, column.name
-            )
-        }));
-    }
-    found
 }

@@ -28,6 +28,14 @@ pub(crate) struct Dataset {
     pub resolved: LocationPattern,
 }
 
+impl Dataset {
+    /// Whether a location in `[readers]` includes it.
+    pub(crate) fn is_covered_by(&self, granted: &str) -> bool {
+        let pattern = LocationPattern::new(granted);
+        granted == "*" || self.declared.starts_with(&pattern) || self.location.starts_with(&pattern)
+    }
+}
+
 /// A scenario with `after=inputs` that reads a dataset of another deployment.
 #[derive(Debug)]
 pub(crate) struct Subscription {
@@ -178,7 +186,8 @@ impl DatasetIndex {
 
             let reader = deployment.herd(&deployed.herd);
             let read = self.read_by(&reader, deployed);
-            let foreign = read.filter(|it| it.deployment.id() != id && self.may_read(&reader, it));
+            // Without a grant, the triggered run waits. Otherwise the reader would miss the publish.
+            let foreign = read.filter(|it| it.deployment.id() != id);
             let subscription = |dataset: &Arc<Dataset>| Subscription {
                 deployment: id.clone(),
                 scenario: name.clone(),
@@ -279,18 +288,12 @@ impl DatasetIndex {
                 .get(id)
                 .filter(|it| it.declared.is_some())
         };
-        let covers = |granted: &str| {
-            let pattern = LocationPattern::new(granted);
-            granted == "*"
-                || dataset.declared.starts_with(&pattern)
-                || dataset.location.starts_with(&pattern)
-        };
 
         match herd(owner) {
             _ if reader == owner => true,
             Some(declared) => declared
                 .readable_by(reader, owner.environment())
-                .any(covers),
+                .any(|granted| dataset.is_covered_by(granted)),
             // A herd without a file has no roles, so only administrators control it.
             None => reader.name() == owner.name() && herd(reader).is_none(),
         }

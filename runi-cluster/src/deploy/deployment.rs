@@ -13,6 +13,7 @@ use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceM
 use runi_model::document::DocumentVersion;
 use runi_model::graph::ScenarioGraph;
 use runi_model::interval::{Interval, IntervalUnit, Period};
+use runi_model::ir::SourceOrigin;
 use runi_model::ir::{
     AlertEvent, DEFAULT_MEMORY, Pipeline, ResourceRequest as Needed, SinkNode, is_bucket,
 };
@@ -140,6 +141,9 @@ impl DeployedScenario {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReleaseRecord {
     pub artifact: String,
+    /// The version of the workspace in the artifact, or empty.
+    #[serde(default)]
+    pub version: String,
     pub time: SystemTime,
     pub by: String,
     /// The approvers, by herd.
@@ -611,7 +615,10 @@ fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
 fn remove_origins(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            fields.remove("origin");
+            // A plugin can have an option of the same name.
+            fields.retain(|name, value| {
+                name != "origin" || SourceOrigin::deserialize(&*value).is_err()
+            });
             fields.values_mut().for_each(remove_origins);
         }
         Value::Array(items) => items.iter_mut().for_each(remove_origins),

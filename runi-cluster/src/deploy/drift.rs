@@ -32,6 +32,27 @@ pub(crate) fn mark_unproven(transaction: Transaction, run: &Run) -> Transaction 
     )
 }
 
+/// Marks the scenarios of a deployment, or of one of its herds, as drifted, because their outputs may
+/// no longer be what they wrote. Streams and interval scenarios find this out from their datasets.
+pub(crate) fn mark_unknown(
+    barn: &Barn,
+    mut transaction: Transaction,
+    deployment: &Deployment,
+    herd: Option<&str>,
+) -> Result<Transaction, BarnError> {
+    for (name, deployed) in &deployment.scenarios {
+        let is_selected = herd.is_none_or(|herd| herd == deployed.herd);
+        let is_batch = deployed.interval.is_none() && !deployed.is_service();
+        let key = key(&deployment.workspace, &deployment.environment, name);
+
+        if is_selected && is_batch && key.row(barn)?.is_none() {
+            // Every run id sorts after the empty one, so the next success clears it.
+            transaction = transaction.put(&key, &String::new());
+        }
+    }
+    Ok(transaction)
+}
+
 /// Clears the marker of a removed scenario.
 pub(crate) fn forget(
     transaction: Transaction,

@@ -13,4 +13,5 @@ pub(crate) mod overrides;
 pub(crate) mod ownership;
 pub(crate) mod policy;
 pub(crate) mod sandbox;
+mod sink_change;
 pub(crate) mod storage;

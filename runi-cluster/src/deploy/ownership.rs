@@ -221,9 +221,7 @@ impl DatasetChange {
         let upstream = followers.values().map(|(deployment, _, deployed)| {
             let herd = deployment.herd(&deployed.herd);
             let read = self.after.read_by(&herd, deployed);
-            let writers = read.filter(|it| {
-                it.deployment.id() != deployment.id() && self.after.may_read(&herd, it)
-            });
+            let writers = read.filter(|it| it.deployment.id() != deployment.id());
             let own = deployed.follows.keys().map(|name| id(deployment, name));
             own.chain(writers.map(|it| id(&it.deployment, &it.scenario)))
                 .filter_map(|writer| ids.binary_search(&&writer).ok())
@@ -247,6 +245,26 @@ impl DatasetChange {
                 other,
             })
         })
+    }
+
+    /// Warns about each read grant that covers no dataset, such as one with a typo.
+    pub(crate) fn unused_grants(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for id in self.desired.herds() {
+            let herd = self.after.sources.herds.get(&id);
+            let declared = herd.and_then(|it| it.declared.as_ref());
+            let datasets = self.after.owned_by(&id);
+
+            for grant in declared.iter().flat_map(|herd| &herd.readers) {
+                if !datasets.iter().any(|it| it.is_covered_by(&grant.location)) {
+                    warnings.push(format!(
+                        "the herd {id} grants `{}` to `{}`, but writes no dataset there",
+                        grant.location, grant.herd
+                    ));
+                }
+            }
+        }
+        warnings
     }
 
     /// Warns about each scenario with `after=inputs` that nothing would trigger. Its upstream workspace
@@ -280,7 +298,8 @@ fn how_to_grant(reader: &HerdId, dataset: &Dataset) -> String {
         format!("\"{}@{}\"", reader.name(), reader.environment())
     };
     format!(
-        "the herd `{}` can allow it with `{key} = [\"{}\"]` in `[readers]`",
+        "the herd `{}` can allow it with `{key} = [\"{}\"]` in `[readers]`, and, if that \
+         grant was revoked before, with `runi cluster auth restore`",
         dataset.owner.name(),
         dataset.declared
     )

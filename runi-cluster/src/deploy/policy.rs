@@ -118,6 +118,15 @@ pub(super) fn default_trust(accounts: &[(String, String)], builder: Option<&str>
 
 /// Explains why an environment has rejected an artifact. `reasons` are the failed checks.
 pub(super) fn rejection(environment: &str, policy: Option<&Policy>, reasons: &str) -> String {
+    // The placeholder from `policy_for` belongs to no environment.
+    if policy.is_some_and(|policy| policy.environment.is_empty()) {
+        return format!(
+            "artifact verification failed: `{environment}` has policies, but none for this \
+             workspace; an administrator can add one with `runi cluster policy set Runi.toml --env \
+             {environment}`"
+        );
+    }
+
     let next = match policy.map(Policy::gitops) {
         None => format!(
             "`{environment}` has no policy, so it trusts only the keys of accounts; an \
@@ -129,7 +138,7 @@ pub(super) fn rejection(environment: &str, policy: Option<&Policy>, reasons: &st
         ),
         Some(Gitops::Trusted | Gitops::Untrusted) => format!(
             "`runi cluster policy show --env {environment}` shows what it requires, and `runi \
-             apply --artifact REF` deploys a signed release"
+             cluster policy set` updates its keys; a signed release is passed with `--artifact REF`"
         ),
     };
     format!("artifact verification failed: {reasons}; {next}")

@@ -301,7 +301,11 @@ impl<'c> SchedulingRound<'c> {
             let reason = "the scenario's interval or herd has changed";
             return Ok(Admission::Skip(reason.to_owned()));
         }
-        if self.has_lost_grant(run) {
+        // Nothing would repeat a triggered run if it failed.
+        let is_triggered = run.due.is_some() && deployed.follows_inputs();
+        if self.has_lost_grant(run)
+            || is_triggered && self.datasets.lacks_grant(&HerdId::of(run), deployed)
+        {
             return Ok(Admission::Blocked(format!("waiting, because {LOST_GRANT}")));
         }
         if let Some(reason) = self.holds.reason(run, &self.active) {

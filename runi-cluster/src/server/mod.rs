@@ -20,6 +20,8 @@ use crate::auth::encryption::Recipients;
 use crate::auth::keyring::Keyring;
 use crate::auth::run_tokens::ISSUER;
 use crate::auth::vault::{Vault, write_keyring};
+use crate::deploy::deployment::DEPLOYMENTS;
+use crate::deploy::drift;
 use crate::deploy::sandbox::SliceLauncher;
 use crate::membership::backup::BackupSchedule;
 use crate::membership::error::NodeError;
@@ -378,6 +380,12 @@ async fn write_initial_state(
     barn.catch_up().await?;
     if !is_new {
         schedules::resume_after_restore(barn).await?;
+
+        // A later release may have written the outputs.
+        for deployment in DEPLOYMENTS.values(barn)? {
+            let drifted = drift::mark_unknown(barn, Transaction::default(), &deployment, None)?;
+            barn.commit(drifted).await?;
+        }
     }
 
     let record = NodeRecord {
@@ -394,7 +402,12 @@ async fn write_initial_state(
     let (keyring, revision) = cluster.vault.keyring_with_revision()?;
     let own = Recipients::parse([key.recipient()])?;
     let transaction = write_keyring(transaction, &keyring, revision, &own)?;
-    let transaction = audit::record(transaction, &node.name, "bootstrapped the cluster")?;
+    let action = if is_new {
+        "bootstrapped the cluster"
+    } else {
+        "restored the cluster from a backup or a surviving server"
+    };
+    let transaction = audit::record(transaction, &node.name, action)?;
     barn.commit(transaction).await?;
     Ok(())
 }

@@ -294,7 +294,8 @@ pub(crate) async fn handle(
     let is_upload = UPLOAD.contains(&path.as_str());
     if is_upload && !services.cluster.auth.has_any_role(&caller).unwrap_or(false) {
         return Ok(reject(&Status::permission_denied(format!(
-            "`{}` has no role in any herd that can `read:runs`",
+            "`{}` has no role in any herd that can `read:runs`; an administrator makes the first \
+             deployment of a herd",
             caller.name
         ))));
     }

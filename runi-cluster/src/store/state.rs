@@ -410,7 +410,7 @@ impl StateMachine {
                         .iter()
                         .try_for_each(|change| leases.apply(change))?;
 
-                    if let Some(record) = &transaction.audit {
+                    for record in transaction.audit.iter().map(|record| record.as_slice()) {
                         let (number, last) = self.applied_state.audited;
                         let hash = *audit_hash(&last, record).as_bytes();
                         self.applied_state.audited = (number + 1, hash);

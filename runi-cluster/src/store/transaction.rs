@@ -13,9 +13,8 @@ pub(crate) struct Transaction {
     pub changes: Vec<KeyWrite>,
     /// Applied after `changes`.
     pub leases: Vec<LeaseChange>,
-    /// An audit record that is committed with the changes.
-    #[serde(with = "serde_bytes")]
-    pub audit: Option<Vec<u8>>,
+    /// The audit records that are committed with the changes.
+    pub audit: Vec<serde_bytes::ByteBuf>,
 }
 
 /// Requires that a key was last changed at `revision`. 0 means that the key must not exist.
@@ -140,22 +139,20 @@ impl Transaction {
 
     /// Whether the transaction contains no writes.
     pub(crate) fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.leases.is_empty() && self.audit.is_none()
+        self.changes.is_empty() && self.leases.is_empty() && self.audit.is_empty()
     }
 
     #[must_use]
-    pub(crate) fn audited(self, record: Vec<u8>) -> Self {
-        Self {
-            audit: Some(record),
-            ..self
-        }
+    pub(crate) fn audited(mut self, record: Vec<u8>) -> Self {
+        self.audit.push(record.into());
+        self
     }
 
     /// The approximate size in the log, in bytes.
     pub(super) fn size(&self) -> u64 {
         let size = |change: &KeyWrite| change.key.len() + change.value.as_ref().map_or(0, Vec::len);
         (64 + 512 * self.leases.len()
-            + self.audit.as_ref().map_or(0, Vec::len)
+            + self.audit.iter().map(|record| record.len()).sum::<usize>()
             + self.changes.iter().map(size).sum::<usize>()) as u64
     }
 }

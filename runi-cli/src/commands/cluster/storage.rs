@@ -80,7 +80,7 @@ fn forget(
 
     let forgotten = format!("the data directory {id}");
     shell.status(StatusTone::Good, "Forgot", &forgotten);
-    shell.help("reload its datasets with `runi runs trigger`, and backfill their intervals");
+    shell.help("`runi apply` reloads its datasets; backfill intervals with `runi runs trigger`");
     Ok(())
 }
 

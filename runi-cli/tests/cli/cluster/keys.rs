@@ -170,6 +170,15 @@ fn runbook_for_a_stolen_server() {
     cluster.store_secret(root, "finance/new");
     assert_eq!(cluster.hashes(&team), expected);
 
+    let audit = cluster.text(root, &["cluster", "audit"]);
+    for record in [
+        "removed the node `three`",
+        "keys compromised",
+        "to generation 3",
+    ] {
+        assert!(audit.contains(record), "{record}: {audit}");
+    }
+
     // Nothing that the old keys have signed is accepted.
     assert!(!Cluster::answers(&before) && !Cluster::answers(&scoped));
     let joined = cluster.attempt(
@@ -392,7 +401,12 @@ fn scheduled_backups_are_encrypted_and_restore_the_cluster() {
     cluster.rejects(root, &restore("stranger"), "No matching keys");
     cluster.text(root, &restore("identity"));
     cluster.add("two", root, SERVER);
+
+    let audit = cluster.text(root, &["cluster", "audit"]);
+    assert!(audit.contains("restored the cluster"), "{audit}");
+    assert!(cluster.text(root, &["plan"]).contains("! pay"));
     assert_eq!(cluster.hashes(&team), expected);
+    assert!(!cluster.text(root, &["plan"]).contains("! pay"));
 }
 
 #[test]

@@ -154,8 +154,12 @@ impl TwoTeams {
 
     fn grant(&self, readers: &str) {
         self.ledger.declare(&format!("[readers]\n{readers}"));
-        self.ledger
-            .expect(&self.cluster, &["apply"], 0, "herd finance");
+        self.ledger.expect(
+            &self.cluster,
+            &["apply", "--allow-breaking"],
+            0,
+            "herd finance",
+        );
     }
 }
 
@@ -247,7 +251,12 @@ fn a_dataset_has_one_writer_and_its_readers_need_a_grant() {
 
     // A revocation applies to what is already deployed, and a rollback does not undo it.
     ledger.declare("");
-    ledger.expect(cluster, &["apply"], 0, "its read grant is removed");
+    ledger.expect(
+        cluster,
+        &["apply", "--allow-breaking"],
+        0,
+        "its read grant is removed",
+    );
     site.expect(
         cluster,
         &["runs", "trigger", "--wait"],
@@ -440,6 +449,7 @@ fn a_publish_triggers_another_repository_and_a_plan_names_what_it_breaks_there()
         ledger.space.replace(contract, old, new);
         ledger.expect(cluster, &["plan"], 0, reason);
         ledger.expect(cluster, &["plan"], 0, "breaks `report` of `site` in `prod`");
+        ledger.expect(cluster, &["apply"], 1, "--allow-breaking");
         ledger.space.write(contract, original);
     }
 
@@ -592,4 +602,139 @@ fn only_an_administrator_can_forget_a_directory_and_only_if_it_is_lost() {
     assert!(!cluster.text(root, &list).contains(data_root));
     let audit = cluster.text(root, &["cluster", "audit"]);
     assert!(audit.contains(&format!("{data_root} lost")), "{audit}");
+}
+
+#[test]
+fn a_publish_without_a_grant_reaches_the_consumer_when_the_grant_is_restored() {
+    let teams = TwoTeams::isolated();
+    let (cluster, ledger, site) = (&teams.cluster, &teams.ledger, &teams.site);
+
+    teams.grant("web = [\"out\"]");
+    site.write(&[follow("report", "in/rows.csv", "out/report.csv")]);
+    site.relocate(&[("sources.rows", &teams.path("finance/out/pay.csv"))]);
+    site.expect(cluster, &["apply", "--remove", "--wait"], 0, "");
+
+    teams.grant("");
+    let rows = "id,note\n7,x\n";
+    put(Path::new(&teams.path("finance/in/rows.csv")), rows);
+    ledger.expect(cluster, &["runs", "trigger", "pay", "--wait"], 0, "");
+    cluster.wait_for(site.root(), &["runs", "ps"], |text| text.contains("grant"));
+
+    teams.grant("web = [\"out\"]");
+    let restore = [
+        "cluster", "auth", "restore", "web", "finance", "--env", "prod",
+    ];
+    cluster.text(ledger.root(), &restore);
+    wait_for_file(Path::new(&teams.path("web/out/report.csv")), rows);
+}
+
+#[test]
+fn a_saved_plan_is_stale_if_it_breaks_a_new_consumer() {
+    let teams = TwoTeams::isolated();
+    let (cluster, ledger, site) = (&teams.cluster, &teams.ledger, &teams.site);
+    teams.grant("web = [\"out\"]");
+    ledger
+        .space
+        .replace("contracts/row.contract", "@required", "");
+    ledger.expect(cluster, &["plan", "--out", "saved"], 0, "");
+
+    site.relocate(&[("sources.rows", &teams.path("finance/out/pay.csv"))]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+
+    let (owner, apply) = (ledger.owner(), ["apply", "saved"]);
+    cluster.expect(&owner, ledger.root(), &apply, 1, "create a new plan");
+}
+
+/// The producer's fields and format, the consumer's fields, an edit of the producer (old and new text),
+/// and the reason that a plan gives. Without a reason, the edit is safe.
+#[rustfmt::skip]
+const CONSUMER_CASES: &[[&str; 6]] = &[
+    ["a int64", "type=csv", "a int64", "csv,", "csv, nulls=\"NA\",", "`nulls`"],
+    ["a int64", "type=csv", "a int64", "type=csv", "type=parquet", "`type`"],
+    ["a int64;b int64", "type=csv, header=false", "a int64;b int64", "a int64\n  b", "b int64\n  a", "by position"],
+    ["a int64;b int64", "type=csv", "a int64;b int64", "a int64\n  b", "b int64\n  a", ""],
+    ["a int64;b int64", "type=csv", "a int64;b int64;@drift(reordered=fail)", "a int64\n  b", "b int64\n  a", "column order"],
+    ["a int32", "type=csv", "a string", "int32", "int64", ""],
+    ["a int32", "type=parquet", "a int32", "int32", "int64", "is now `int64`"],
+    ["a string @required", "type=csv", "a date @required", " @required", "", "can now be null"],
+    ["a int64 @required", "type=csv", "a int64;@key(a)", " @required", "", "can now be null"],
+    ["a int64 @range(min=0)", "type=csv", "a int64 @range(min=0)", "min=0", "min=-1", "`@range`"],
+    ["a int64 @range(min=0)", "type=csv", "a int64 @range(min=5)", "min=0", "min=3", ""],
+    ["a string @length(max=20)", "type=csv", "a string @length(max=20)", "20", "100", "`@length`"],
+    ["a string @length(max=20)", "type=csv", "a string", "20", "100", ""],
+    ["a string @format(uuid)", "type=csv", "a string @format(uuid)", " @format(uuid)", "", "`@format`"],
+    ["a int64;@rule \"even\": a % 2 = 0", "type=csv", "a int64;@rule \"even\": a % 2 = 0", "% 2", "% 3", "\"even\""],
+    ["a enum(x, y)", "type=parquet", "a enum(x, y)", "y)", "y, z)", "can now be `z`"],
+    ["a int64;b int64;@key(a)", "type=csv", "a int64;@key(a)", "key(a)", "key(a, b)", "no longer unique"],
+    ["a int64", "type=delta", "a int64", "delta,", "delta, mode=append,", "all loads"],
+    ["a string", "type=csv", "a string", "string", "string @mask(redact)", "mask"],
+    ["a int64 @unit(s)", "type=csv", "a int64", "(s)", "(ms)", "now in ms"],
+    ["a struct<x: int64, y: int64>", "type=parquet", "a struct<x: int64, y: int64>", "x: int64, y: int64", "y: int64, z: int64, x: int64", ""],
+    ["a struct<x: int64, y: int64>", "type=parquet", "a struct<x: int64, y: int64>", ", y: int64", "", "`a.y`"],
+    ["b int64", "type=csv", "b int64;@renamed_from(a, to=b, until=2020-01-01)", "b int", "a int", "no longer written"],
+    ["b int64", "type=csv", "b int64;@renamed_from(a, to=b, until=2999-01-01)", "b int", "a int", ""],
+];
+
+#[test]
+fn a_plan_reports_each_guarantee_that_a_consumer_loses() {
+    let data = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new();
+    let data_root = ["--data-root", data.path().to_str().unwrap()];
+    cluster.add("one", data.path(), &[SERVER, &data_root].concat());
+    cluster.text(data.path(), &["cluster", "drain", "one"]);
+
+    let (ledger, site) = (
+        Team::new("ledger", "finance", &[]),
+        Team::new("site", "web", &[]),
+    );
+    ledger.declare("[readers]\nweb = [\"*\"]");
+    let contract =
+        |name: &str, fields: &str| format!("Contract: {name}\n  {}\n", fields.replace(';', "\n  "));
+
+    let (mut before, mut after, mut readers, mut inputs) = (vec![], vec![], vec![], vec![]);
+    for (number, [fields, options, read, old, new, _]) in CONSUMER_CASES.iter().enumerate() {
+        let name = format!("C{number}");
+        let sink = format!("  @sink({options}, path=\"out/d{number}\", contract={name})\n");
+        let scenario = format!(
+            "Scenario: p{number}\n  @source(type=json, path=\"in\", contract={name}) as rows\n"
+        );
+        before.push((contract(&name, fields), format!("{scenario}{sink}")));
+        after.push((
+            contract(&name, fields).replace(old, new),
+            format!("{scenario}{}", sink.replace(old, new)),
+        ));
+
+        let scenario = format!(
+            "Scenario: r{number}\n  @source({options}, path=\"in\", contract={name}) as s{number}\n  \
+             @sink(type=json, path=\"out/r{number}.jsonl\")\n"
+        );
+        readers.push((contract(&name, read), scenario));
+        let path = data.path().join(format!("finance/out/d{number}"));
+        inputs.push((format!("sources.s{number}"), path.display().to_string()));
+    }
+
+    let run = |team: &Team, cases: Vec<(String, String)>, command| {
+        let (contracts, scenarios): (Vec<String>, Vec<String>) = cases.into_iter().unzip();
+        team.space
+            .write("contracts/row.contract", contracts.join("\n"));
+        team.write(&scenarios);
+        cluster.text(team.root(), &[command, "--env", "prod"])
+    };
+    run(&ledger, before, "apply");
+    site.relocate(&Vec::from_iter(
+        inputs.iter().map(|(key, path)| (&**key, &**path)),
+    ));
+    run(&site, readers, "apply");
+    let plan = run(&ledger, after, "plan");
+
+    for (number, [.., reason]) in CONSUMER_CASES.iter().enumerate() {
+        let prefix = format!("x breaks `r{number}`");
+        let lines: Vec<&str> = plan.lines().filter(|it| it.starts_with(&prefix)).collect();
+        let is_right = match lines[..] {
+            [] => reason.is_empty(),
+            [line] => !reason.is_empty() && line.contains(reason),
+            _ => false,
+        };
+        assert!(is_right, "{:?}: {lines:#?}", CONSUMER_CASES[number]);
+    }
 }

@@ -35,7 +35,7 @@ fn earlier_versions_and_backups_bring_everything_back() {
     assert!(
         restored.status.success()
             && errors(&restored)
-                .contains("warning: accounts, tokens and secrets are as the backup")
+                .contains("warning: deployments, accounts, tokens and secrets are as the backup")
     );
     cluster.add("two", root, &["up", "--listen", "127.0.0.1:0"]);
     assert_eq!(

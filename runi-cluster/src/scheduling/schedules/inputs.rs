@@ -332,7 +332,9 @@ impl ScheduleState {
                 .last
                 .as_ref()
                 .and_then(|(_, newest)| newest.parse().ok());
-            let first = started.map_or(unit.containing_in(self.inputs.since, zone), Interval::next);
+            // The newest run may be a backfill of a time before the schedule existed.
+            let tracked = unit.containing_in(self.inputs.since, zone);
+            let first = started.map_or(tracked, Interval::next).max(tracked);
 
             let newest_first = std::iter::successors(Some(last), |later| Some(later.previous()));
             let missed = newest_first.take_while(|interval| *interval >= first);

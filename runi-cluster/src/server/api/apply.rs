@@ -92,7 +92,7 @@ pub(crate) async fn apply_as(
         herds,
         datasets,
         policy_revision,
-    } = revalidate(cluster, caller, plan).await?;
+    } = revalidate(cluster, caller, plan, origin.fetched.is_some()).await?;
     if plan.actions.is_empty() {
         return Ok(ApplyOutcome::Started(Vec::new()));
     }
@@ -151,6 +151,7 @@ pub(crate) async fn apply_as(
         .collect();
     let release = ReleaseRecord {
         artifact: desired.artifact.clone(),
+        version: desired.artifact_version.clone().unwrap_or_default(),
         time: SystemTime::now(),
         by: caller.name.clone(),
         approved_by,
@@ -189,6 +190,7 @@ async fn revalidate(
     cluster: &Cluster,
     caller: &Caller,
     plan: api::Plan,
+    is_gitops: bool,
 ) -> Result<PlanComparison, Status> {
     require_any_role(cluster, caller, "apply plans").await?;
     let request = api::MakePlanRequest {
@@ -200,6 +202,28 @@ async fn revalidate(
     let current = compare(cluster, caller, &request).await?;
     for (herd, permission) in &current.needs {
         cluster.auth.require(caller, *permission, herd).await?;
+    }
+
+    // The caller has confirmed only the consumers that the plan names. For GitOps, the merge was the
+    // confirmation.
+    if !is_gitops {
+        let broken = current
+            .datasets
+            .broken_consumers(&cluster.artifacts)
+            .await?;
+        let count = |all: &[api::BrokenConsumer], like: &api::BrokenConsumer| {
+            // The other fields may be hidden from the caller.
+            let is_like = |it: &&api::BrokenConsumer| {
+                (&it.herd, &it.environment) == (&like.herd, &like.environment)
+            };
+            all.iter().filter(is_like).count()
+        };
+        if broken
+            .iter()
+            .any(|it| count(&broken, it) > count(&plan.broken_consumers, it))
+        {
+            return Err(stale());
+        }
     }
 
     // These fields are only informational.

@@ -67,7 +67,8 @@ pub(super) async fn require_any_role(
             &caller.name,
             action,
             format!(
-                "`{}` has no role in any herd that can `read:runs`",
+                "`{}` has no role in any herd that can `read:runs`; an administrator makes \
+                 the first deployment of a herd",
                 caller.name
             ),
         )
@@ -123,12 +124,17 @@ pub(super) async fn list_releases(
         release_table(&workspace, &environment).rows_before(&cluster.barn, "", MAX_RELEASES)?;
     let releases = entries.iter().map(|entry| {
         let ReleaseRecord {
-            artifact, time, by, ..
+            artifact,
+            version,
+            time,
+            by,
+            ..
         } = entry.decode()?;
         Ok(api::Release {
             artifact,
             time: Some(time.into()),
             by,
+            version,
         })
     });
     Ok(Response::new(api::ListReleasesResponse {

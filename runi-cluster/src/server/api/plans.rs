@@ -74,7 +74,7 @@ pub(crate) async fn make_plan(
     plan.broken_consumers = datasets.broken_consumers(&cluster.artifacts).await?;
 
     let herds: Vec<_> = herds.into_iter().map(|it| (it.id, it.after)).collect();
-    let warnings = datasets.idle_followers();
+    let warnings = [datasets.idle_followers(), datasets.unused_grants()].concat();
     respond(
         cluster,
         plan,

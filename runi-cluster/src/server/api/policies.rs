@@ -57,10 +57,15 @@ pub(super) async fn set_policy(
     replace(cluster, &environment, change, &caller.name, &action).await?;
 
     let mut warnings = ResponseWarnings::default();
-    for deployment in DEPLOYMENTS.values(&cluster.barn)? {
-        if slug(&deployment.environment) != environment {
-            continue;
-        }
+    let mut deployments = DEPLOYMENTS.values(&cluster.barn)?;
+    deployments.retain(|deployment| slug(&deployment.environment) == environment);
+    if deployments.is_empty() {
+        warnings.extend([format!(
+            "nothing is deployed in `{environment}` yet; check that the name is right"
+        )]);
+    }
+
+    for deployment in deployments {
         let applied = policy_for(&cluster.barn, &environment, &deployment.workspace)?;
         let applied = applied.unwrap_or_default().0;
         let violation = cluster.artifacts.violation(&deployment.artifact, &applied);

@@ -3,6 +3,8 @@
 use super::RpcResult;
 use super::accounts::require_admin;
 use crate::auth::audit::{AuditReaders, record_for};
+use crate::deploy::deployment::DEPLOYMENTS;
+use crate::deploy::drift;
 use crate::deploy::storage::{PinnedDirectory, STORAGE};
 use crate::scheduling::jobs::DIRECTORIES;
 use crate::server::cluster::Cluster;
@@ -74,6 +76,17 @@ pub(super) async fn forget_storage(
         transaction = transaction
             .require(&key, row.revision)
             .try_put(&key, &storage)?;
+    }
+
+    for deployment in DEPLOYMENTS.values(&cluster.barn)? {
+        for herd in deployment
+            .herds()
+            .iter()
+            .filter(|it| readers.contains_key(it))
+        {
+            let herd = Some(herd.name());
+            transaction = drift::mark_unknown(&cluster.barn, transaction, &deployment, herd)?;
+        }
     }
 
     // Otherwise each erasure would report the directory as not reached.

@@ -41,7 +41,8 @@ pub(super) fn exec(
         StatusTone::Good,
         "Revoked",
         &format!(
-            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run (on a cluster, with \
+             `runi cluster policy set`)",
             args.name
         ),
     );

@@ -88,6 +88,9 @@ pub(super) fn exec(
             args.name
         ),
     );
-    shell.help("commit `Runi.toml`, and copy it to where artifacts run");
+    shell.help(
+        "commit `Runi.toml`, and copy it to where artifacts run (on a cluster, with \
+             `runi cluster policy set`)",
+    );
     Ok(Exit::Ok)
 }

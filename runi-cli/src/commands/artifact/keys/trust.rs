@@ -75,7 +75,8 @@ pub(super) fn exec(
         StatusTone::Good,
         "Trusted",
         &format!(
-            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run (on a cluster, with \
+             `runi cluster policy set`)",
             args.name
         ),
     );

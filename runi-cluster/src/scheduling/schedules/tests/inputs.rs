@@ -243,6 +243,22 @@ fn a_restored_cluster_runs_its_readers_without_forcing_them() {
 }
 
 #[test]
+fn a_restore_does_not_continue_a_backfill_of_the_distant_past() {
+    let scenarios: [Scenario<'_>; 2] = [
+        ("load", cron("0 6 * * *", "UTC"), "day", &[]),
+        ("days", after_inputs(), "day", &["load"]),
+    ];
+    let now = at("2026-01-05T12");
+    let mut replay = Replay::new(now, &scenarios);
+
+    let state = replay.states.get_mut("days").unwrap();
+    state.started(now, now, "2013-01-04".to_owned());
+    state.assume_published(&replay.deployment.scenarios["days"], now);
+
+    assert_eq!(replay.tick(now + MINUTE), "days");
+}
+
+#[test]
 fn the_intervals_that_a_run_finds_stale_are_reloaded_once() {
     let scenarios: [Scenario<'_>; 3] = [
         ("load", cron("0 6 * * *", "UTC"), "day", &[]),
