@@ -374,7 +374,7 @@ fn a_revoked_grant_stops_a_stream() {
     site.expect(cluster, &["apply", "--wait"], 0, "");
 
     ledger.declare("");
-    ledger.expect(cluster, &["apply"], 0, "");
+    ledger.expect(cluster, &["apply", "--allow-breaking"], 0, "");
     cluster.wait_for(site.root(), &["runs", "ps"], |text| {
         text.contains("waiting, because it reads")
     });
