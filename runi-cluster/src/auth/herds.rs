@@ -79,6 +79,23 @@ impl Grant {
         }
     }
 
+    /// Different spellings of a location are the same grant.
+    fn read(grant: &ReadGrant, environment: &str) -> Self {
+        let environment = grant.environment.as_deref().unwrap_or(environment);
+        Self::Read {
+            reader: HerdId::new(&grant.herd, environment),
+            location: LocationPattern::new(&grant.location).to_string(),
+        }
+    }
+
+    /// The location of a read grant for `herd`.
+    fn location_for(&self, herd: &HerdId) -> Option<&str> {
+        match self {
+            Self::Read { reader, location } if reader == herd => Some(location),
+            _ => None,
+        }
+    }
+
     /// The permission or the location.
     pub(crate) fn object(&self) -> String {
         match self {
@@ -107,13 +124,7 @@ impl DeployedHerd {
             }
         }
 
-        grants.extend(herd.readers.iter().map(|grant: &ReadGrant| Grant::Read {
-            reader: HerdId::new(
-                &grant.herd,
-                grant.environment.as_deref().unwrap_or(environment),
-            ),
-            location: grant.location.clone(),
-        }));
+        grants.extend(herd.readers.iter().map(|it| Grant::read(it, environment)));
         grants
     }
 
@@ -127,8 +138,14 @@ impl DeployedHerd {
 
         let declared = next.declared_grants(environment);
         let previous = &self.declared_grants(environment) | &self.subsumed;
+        let withheld = self.withheld(environment);
         for removed in &previous - &declared {
-            let is_covered = declared.iter().any(|grant| grant.covers(&removed));
+            // If a grant stood next to a withheld one, removing it is deliberate.
+            let replaces =
+                |wider: &Grant| self.subsumed.contains(&removed) || !withheld.contains(wider);
+            let is_covered = declared
+                .iter()
+                .any(|it| it.covers(&removed) && replaces(it));
             if is_covered && !self.is_revoked(&removed) {
                 next.subsumed.insert(removed);
             } else {
@@ -161,24 +178,28 @@ impl DeployedHerd {
         environment: &str,
     ) -> impl Iterator<Item = &str> {
         let declared = self.declared.iter().flat_map(|herd| &herd.readers);
-        let effective = declared.filter(move |grant| {
-            grant.herd == reader.name()
-                && slug(grant.environment.as_deref().unwrap_or(environment)) == reader.environment()
-                && !self.is_revoked(&Grant::Read {
-                    reader: reader.clone(),
-                    location: grant.location.clone(),
-                })
+        let effective = declared.filter(move |declared| {
+            let grant = Grant::read(declared, environment);
+            grant.location_for(reader).is_some() && !self.is_revoked(&grant)
         });
-        let subsumed = self.subsumed.iter().filter_map(move |grant| match grant {
-            Grant::Read {
-                reader: grantee,
-                location,
-            } if grantee == reader => Some(location.as_str()),
-            _ => None,
-        });
+        let subsumed = self
+            .subsumed
+            .iter()
+            .filter_map(|it| it.location_for(reader));
         effective
             .map(|grant| grant.location.as_str())
             .chain(subsumed)
+    }
+
+    /// The locations that a herd was once granted.
+    pub(crate) fn revoked_from(&self, reader: &HerdId) -> impl Iterator<Item = &str> {
+        self.revoked.iter().filter_map(|it| it.location_for(reader))
+    }
+
+    /// The locations that a grantee can still read, although the file has only a wider grant.
+    pub(crate) fn subsumed_for(&self, grantee: &str) -> Vec<String> {
+        let own = self.subsumed.iter().filter(|it| it.grantee() == grantee);
+        own.map(Grant::object).collect()
     }
 
     pub(crate) fn is_revoked(&self, grant: &Grant) -> bool {
@@ -269,6 +290,12 @@ mod tests {
     fn a_rollback_keeps_the_access_that_every_version_grants() {
         assert_eq!(readable_after(&[&["out/a"], &["*"], &["out/a"]]), ["out/a"]);
         assert_eq!(readable_after(&[&["out"], &["out/a"], &["out"]]), ["out/a"]);
+    }
+
+    #[test]
+    fn a_revoked_grant_does_not_come_back_in_another_form() {
+        assert!(readable_after(&[&["out/a"], &[], &["./out/a/"]]).is_empty());
+        assert!(readable_after(&[&["out"], &[], &["out", "out/a"], &["out"]]).is_empty());
     }
 
     #[test]

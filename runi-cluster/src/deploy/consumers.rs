@@ -15,6 +15,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
 
+/// The most reasons that a plan lists for one herd. Consumers choose their names and their number, and
+/// must not be able to make a plan too large to apply.
+const MAX_REASONS: usize = 100;
+/// In characters.
+const MAX_TEXT: usize = 300;
+
+fn shorten(text: &str) -> String {
+    match text.char_indices().nth(MAX_TEXT) {
+        Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
+        None => text.to_owned(),
+    }
+}
+
 /// A scenario of another deployment that reads a dataset of the changed one.
 struct Consumer<'c> {
     deployment: &'c Deployment,
@@ -69,18 +82,26 @@ impl DatasetChange {
         let mut pipelines = PipelineCache { artifacts, opened };
 
         let mut broken = Vec::new();
+        let mut counts: BTreeMap<HerdId, usize> = BTreeMap::new();
         for consumer in self.consumers() {
-            for reason in self.reasons(&consumer, &mut pipelines).await? {
+            let count = counts.entry(consumer.herd.clone()).or_default();
+            if *count >= MAX_REASONS {
+                continue;
+            }
+
+            let reasons = self.reasons(&consumer, &mut pipelines).await?;
+            for reason in reasons.iter().take(MAX_REASONS - *count) {
                 let found = BrokenConsumer {
-                    workspace: consumer.deployment.workspace.clone(),
+                    workspace: shorten(&consumer.deployment.workspace),
                     environment: consumer.deployment.environment.clone(),
-                    scenario: consumer.scenario.to_owned(),
+                    scenario: shorten(consumer.scenario),
                     herd: consumer.herd.name().to_owned(),
                     dataset: consumer.dataset.declared.to_string(),
-                    reason,
+                    reason: shorten(reason),
                 };
                 if !broken.contains(&found) {
                     broken.push(found);
+                    *count += 1;
                 }
             }
         }

@@ -4,7 +4,7 @@
 //! of this is derived from the deployments, so nothing has to be kept in sync.
 
 use super::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
-use super::storage::{HerdStorage, PinnedDirectory, STORAGE};
+use super::storage::{DirectoryOffer, HerdStorage, PinnedDirectory, STORAGE};
 use crate::auth::herds::{DeployedHerd, deployed_herds};
 use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::{Barn, BarnError};
@@ -52,11 +52,11 @@ pub(crate) struct DatasetSources {
     /// With their revisions.
     pub storage: BTreeMap<HerdId, (HerdStorage, u64)>,
     /// The data directories of the connected agents.
-    pub offers: Vec<Vec<DataDirectory>>,
+    pub offers: Vec<DirectoryOffer>,
 }
 
 impl DatasetSources {
-    pub(crate) fn load(barn: &Barn, offers: Vec<Vec<DataDirectory>>) -> Result<Self, BarnError> {
+    pub(crate) fn load(barn: &Barn, offers: Vec<DirectoryOffer>) -> Result<Self, BarnError> {
         let mut storage = BTreeMap::new();
         for row in STORAGE.rows(barn)? {
             let pinned = row.decode()?;
@@ -83,18 +83,19 @@ impl DatasetSources {
             let current = self
                 .offers
                 .iter()
-                .find_map(|offer| pinned.find_among(offer));
+                .find_map(|offer| pinned.find_among(offer.to_herd(herd.name())));
             return current.or_else(|| Some(pinned.directory.clone()));
         }
 
-        self.known_offers()
+        self.known_offers(herd.name())
             .find_map(|offer| working_directory(herd.name(), offer))
     }
 
     /// The directories of the connected agents, and then those of earlier ones.
-    fn known_offers(&self) -> impl Iterator<Item = &Vec<DataDirectory>> {
-        let remembered = self.storage.values().map(|(storage, _)| &storage.offered);
-        self.offers.iter().chain(remembered)
+    fn known_offers(&self, herd: &str) -> impl Iterator<Item = &[DataDirectory]> {
+        let connected = self.offers.iter().map(move |offer| offer.to_herd(herd));
+        let remembered = self.storage.values().map(|(it, _)| it.offered.as_slice());
+        connected.chain(remembered)
     }
 }
 
@@ -186,8 +187,8 @@ impl DatasetIndex {
 
             let reader = deployment.herd(&deployed.herd);
             let read = self.read_by(&reader, deployed);
-            // Without a grant, the triggered run waits. Otherwise the reader would miss the publish.
-            let foreign = read.filter(|it| it.deployment.id() != id);
+            let foreign =
+                read.filter(|it| it.deployment.id() != id && self.may_follow(&reader, it));
             let subscription = |dataset: &Arc<Dataset>| Subscription {
                 deployment: id.clone(),
                 scenario: name.clone(),
@@ -265,7 +266,7 @@ impl DatasetIndex {
     pub(crate) fn is_unwritable(&self, dataset: &Dataset) -> bool {
         let mut available = self
             .sources
-            .known_offers()
+            .known_offers(dataset.owner.name())
             .flat_map(|offer| available_to(dataset.owner.name(), offer));
         let location = &dataset.location;
         location.is_local()
@@ -278,6 +279,14 @@ impl DatasetIndex {
     pub(crate) fn lacks_grant(&self, reader: &HerdId, scenario: &DeployedScenario) -> bool {
         self.read_by(reader, scenario)
             .any(|it| !self.may_read(reader, it))
+    }
+
+    /// Whether a dataset can trigger runs of `reader`. After a revocation it still does, and the runs
+    /// wait. Otherwise a reader whose grant is restored would have missed a publish.
+    pub(crate) fn may_follow(&self, reader: &HerdId, dataset: &Dataset) -> bool {
+        let owner = self.sources.herds.get(&dataset.owner);
+        let mut revoked = owner.into_iter().flat_map(|it| it.revoked_from(reader));
+        self.may_read(reader, dataset) || revoked.any(|granted| dataset.is_covered_by(granted))
     }
 
     pub(crate) fn may_read(&self, reader: &HerdId, dataset: &Dataset) -> bool {

@@ -179,10 +179,16 @@ impl DatasetChange {
         for deployment in others.filter(|deployment| deployment.id() != self.desired.id()) {
             for deployed in deployment.scenarios.values() {
                 let other = deployment.herd(&deployed.herd);
+                // No other herd can have inputs of its own in a private directory.
+                let is_private = |it: &Dataset| {
+                    self.after
+                        .owner_of_directory(&other, &it.resolved)
+                        .is_some()
+                };
                 let claimed = self
                     .after
                     .read_by(&other, deployed)
-                    .find(|it| self.is_new(it));
+                    .find(|it| self.is_new(it) && !is_private(it));
 
                 if let Some(dataset) = claimed {
                     let reason = format!(
@@ -221,7 +227,9 @@ impl DatasetChange {
         let upstream = followers.values().map(|(deployment, _, deployed)| {
             let herd = deployment.herd(&deployed.herd);
             let read = self.after.read_by(&herd, deployed);
-            let writers = read.filter(|it| it.deployment.id() != deployment.id());
+            let writers = read.filter(|it| {
+                it.deployment.id() != deployment.id() && self.after.may_follow(&herd, it)
+            });
             let own = deployed.follows.keys().map(|name| id(deployment, name));
             own.chain(writers.map(|it| id(&it.deployment, &it.scenario)))
                 .filter_map(|writer| ids.binary_search(&&writer).ok())

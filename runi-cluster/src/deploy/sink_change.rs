@@ -137,7 +137,7 @@ impl<'a> SinkChange<'a> {
         );
         if !(is_text && field.ty == DataType::String) {
             let types = [&field.ty, &old.column.ty, &new.column.ty];
-            type_regressions(name, reader, types, &mut reasons);
+            type_regressions(name, contract, types, &mut reasons);
         }
 
         let mut key = contract
@@ -308,16 +308,22 @@ fn is_unique(sink: &SinkNode, columns: &[String]) -> bool {
 }
 
 /// Compares the type that a reader expects with the old and the new type, field by field.
-fn type_regressions(path: &str, reader: &str, types: [&DataType; 3], reasons: &mut Vec<String>) {
+fn type_regressions(
+    path: &str,
+    contract: &Contract,
+    types: [&DataType; 3],
+    reasons: &mut Vec<String>,
+) {
     use DataType::{Enum, List, Map, Struct};
 
+    let reader = &contract.name;
     match types {
         [Struct(expected), Struct(old), Struct(new)] => {
             for (name, expected) in expected {
                 let path = format!("{path}.{name}");
                 match [old, new].map(|fields| fields.iter().find(|(other, _)| other == name)) {
                     [Some((_, old)), Some((_, new))] => {
-                        type_regressions(&path, reader, [expected, old, new], reasons);
+                        type_regressions(&path, contract, [expected, old, new], reasons);
                     }
                     [Some(_), None] => {
                         reasons.push(format!("the field `{path}` is no longer written"));
@@ -325,17 +331,26 @@ fn type_regressions(path: &str, reader: &str, types: [&DataType; 3], reasons: &m
                     [None, _] => {}
                 }
             }
+
+            if contract.drift.extra == OnFail::Fail {
+                let is_known = |name| expected.iter().chain(old).any(|(other, _)| other == name);
+                for (name, _) in new.iter().filter(|(name, _)| !is_known(name)) {
+                    reasons.push(format!(
+                        "`{reader}` does not allow the new field `{path}.{name}`"
+                    ));
+                }
+            }
         }
         [List(expected), List(old), List(new)] => {
-            type_regressions(path, reader, [expected, old, new], reasons);
+            type_regressions(path, contract, [expected, old, new], reasons);
         }
         [
             Map(expected_key, expected),
             Map(old_key, old),
             Map(new_key, new),
         ] => {
-            type_regressions(path, reader, [expected_key, old_key, new_key], reasons);
-            type_regressions(path, reader, [expected, old, new], reasons);
+            type_regressions(path, contract, [expected_key, old_key, new_key], reasons);
+            type_regressions(path, contract, [expected, old, new], reasons);
         }
         [Enum(expected), Enum(old), Enum(new)] => {
             let is_unknown = |value: &&String| !expected.contains(value) && !old.contains(value);

@@ -22,6 +22,23 @@ pub(crate) struct HerdStorage {
     pub offered: Vec<DataDirectory>,
 }
 
+/// The data directories of an agent, which count only for the herds that it is trusted with.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DirectoryOffer {
+    /// `None` for all herds.
+    pub herds: Option<Vec<String>>,
+    pub directories: Vec<DataDirectory>,
+}
+
+impl DirectoryOffer {
+    pub(crate) fn to_herd(&self, herd: &str) -> &[DataDirectory] {
+        match &self.herds {
+            Some(herds) if !herds.iter().any(|it| it == herd) => &[],
+            _ => &self.directories,
+        }
+    }
+}
+
 /// A data directory to which a herd has written.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PinnedDirectory {

@@ -3,6 +3,7 @@
 
 use super::executors::ExecutorLayout;
 use super::placement::{AgentNode, PlacementRequest, ResourceAmount};
+use crate::deploy::storage::DirectoryOffer;
 use crate::store::runs::agents_of;
 use runi_api::v1::{
     self as api, Agent, Attempt, DistributedRuns, Order, RegisterRequest, Resources, Run, Start,
@@ -83,26 +84,28 @@ impl AgentPool {
         agent.map(|it| it.directories.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn directories_by_agent(&self) -> BTreeMap<String, Vec<DataDirectory>> {
+    pub(crate) fn offers_by_agent(&self) -> BTreeMap<String, DirectoryOffer> {
+        let offer = |agent: &AgentConnection| {
+            let herds = &agent.offer.herds;
+            DirectoryOffer {
+                herds: (!herds.iter().any(|it| it == "*")).then(|| herds.clone()),
+                directories: agent.directories.clone(),
+            }
+        };
+
         let connected = lock(&self.connected);
         connected
             .iter()
             .filter(|(_, agent)| !agent.orders.is_closed())
-            .map(|(name, agent)| (name.clone(), agent.directories.clone()))
+            .map(|(name, agent)| (name.clone(), offer(agent)))
             .collect()
     }
 
-    /// The distinct lists of data directories that agents have. Those of agents that are trusted with
-    /// only some herds come last, so that they do not decide where the others are.
-    pub(crate) fn offered_directories(&self) -> Vec<Vec<DataDirectory>> {
-        let connected = lock(&self.connected);
-        let is_restricted = |agent: &AgentConnection| !agent.offer.herds.iter().any(|it| it == "*");
-        let distinct: BTreeSet<(bool, &Vec<DataDirectory>)> = connected
-            .values()
-            .filter(|agent| !agent.orders.is_closed())
-            .map(|agent| (is_restricted(agent), &agent.directories))
-            .collect();
-        distinct.into_iter().map(|(_, it)| it.clone()).collect()
+    /// The distinct offers of the connected agents. Those of agents that are trusted with only some
+    /// herds come last.
+    pub(crate) fn offered_directories(&self) -> Vec<DirectoryOffer> {
+        let distinct: BTreeSet<DirectoryOffer> = self.offers_by_agent().into_values().collect();
+        distinct.into_iter().collect()
     }
 
     pub(crate) fn disconnect(&self, name: &str) {

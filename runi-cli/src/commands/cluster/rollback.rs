@@ -10,6 +10,7 @@ use crate::render::cluster::time;
 use crate::render::text::table;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use runi_api::v1::{ListReleasesRequest, MakePlanRequest, Release};
 use runi_sbom::{Artifact, ArtifactReference};
 
@@ -28,7 +29,7 @@ pub(crate) struct RollbackArgs {
     #[arg(long, conflicts_with = "to")]
     pub list: bool,
     /// Version number, digest or digest prefix of the target
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
     /// Take the target from a registry, such as a release that was signed again with a new key
     #[arg(long, value_name = "REF", conflicts_with_all = ["to", "list"])]

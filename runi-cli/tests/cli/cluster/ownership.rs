@@ -671,6 +671,7 @@ const CONSUMER_CASES: &[[&str; 6]] = &[
     ["a int64 @unit(s)", "type=csv", "a int64", "(s)", "(ms)", "now in ms"],
     ["a struct<x: int64, y: int64>", "type=parquet", "a struct<x: int64, y: int64>", "x: int64, y: int64", "y: int64, z: int64, x: int64", ""],
     ["a struct<x: int64, y: int64>", "type=parquet", "a struct<x: int64, y: int64>", ", y: int64", "", "`a.y`"],
+    ["a struct<x: int64>", "type=parquet", "a struct<x: int64>;@drift(extra=fail)", "int64>", "int64, y: int64>", "new field `a.y`"],
     ["b int64", "type=csv", "b int64;@renamed_from(a, to=b, until=2020-01-01)", "b int", "a int", "no longer written"],
     ["b int64", "type=csv", "b int64;@renamed_from(a, to=b, until=2999-01-01)", "b int", "a int", ""],
 ];
@@ -737,4 +738,44 @@ fn a_plan_reports_each_guarantee_that_a_consumer_loses() {
         };
         assert!(is_right, "{:?}: {lines:#?}", CONSUMER_CASES[number]);
     }
+}
+
+#[test]
+fn a_pattern_in_another_herd_neither_blocks_nor_follows_a_private_dataset() {
+    let teams = TwoTeams::isolated();
+    let (cluster, ledger, site) = (&teams.cluster, &teams.ledger, &teams.site);
+    site.write(&[follow("visits", "in/rows.csv", "out/visits.csv")]);
+    site.relocate(&[("sources.rows", &teams.path("*/merger*.csv"))]);
+    site.expect(cluster, &["apply"], 0, "");
+
+    ledger.write(&[copy("merger", "in/rows.csv", "merger.csv")]);
+    ledger.expect(cluster, &["apply", "--remove", "--wait"], 0, "");
+    ledger.expect(cluster, &["runs", "trigger", "--force", "--wait"], 0, "");
+
+    let runs = ["runs", "--cluster", "--env", "prod", "--format", "json"];
+    assert!(!cluster.text(site.root(), &runs).contains("its schedule"));
+}
+
+#[test]
+fn an_agent_cannot_claim_the_directory_of_a_herd_that_it_is_not_trusted_with() {
+    let mut teams = TwoTeams::isolated();
+    let root = teams.ledger.root();
+    let list = ["cluster", "storage", "list"];
+    let listed = teams.cluster.text(root, &list);
+    let id = listed
+        .split_whitespace()
+        .find(|it| it.ends_with(".finance"));
+
+    let fake = tempfile::tempdir().unwrap();
+    put(&fake.path().join(".runi/directories").join(id.unwrap()), "");
+    let token = ["cluster", "join-token", "--agent", "--herd", "web"];
+    let token = teams.cluster.text(root, &token);
+    let agent = ["cluster", "agent", "--join", token.trim(), "--data"];
+    let agent = [&agent[..], &[fake.path().to_str().unwrap()]].concat();
+    teams.cluster.add("rogue", root, &agent);
+    teams
+        .cluster
+        .wait_for(root, &["cluster", "status"], |text| text.contains("rogue"));
+
+    assert_eq!(teams.cluster.text(root, &list), listed);
 }

@@ -204,24 +204,18 @@ async fn revalidate(
         cluster.auth.require(caller, *permission, herd).await?;
     }
 
-    // The caller has confirmed only the consumers that the plan names. For GitOps, the merge was the
-    // confirmation.
+    // The caller has agreed to break only the herds that the plan names. They cannot veto it by adding
+    // scenarios. For GitOps, the merge was the confirmation.
     if !is_gitops {
+        let herds = |consumers: &[api::BrokenConsumer]| -> BTreeSet<HerdId> {
+            let herd = |it: &api::BrokenConsumer| HerdId::new(&it.herd, &it.environment);
+            consumers.iter().map(herd).collect()
+        };
         let broken = current
             .datasets
             .broken_consumers(&cluster.artifacts)
             .await?;
-        let count = |all: &[api::BrokenConsumer], like: &api::BrokenConsumer| {
-            // The other fields may be hidden from the caller.
-            let is_like = |it: &&api::BrokenConsumer| {
-                (&it.herd, &it.environment) == (&like.herd, &like.environment)
-            };
-            all.iter().filter(is_like).count()
-        };
-        if broken
-            .iter()
-            .any(|it| count(&broken, it) > count(&plan.broken_consumers, it))
-        {
+        if !herds(&broken).is_subset(&herds(&plan.broken_consumers)) {
             return Err(stale());
         }
     }

@@ -5,23 +5,23 @@ use super::accounts::require_admin;
 use crate::auth::audit::{AuditReaders, record_for};
 use crate::deploy::deployment::DEPLOYMENTS;
 use crate::deploy::drift;
-use crate::deploy::storage::{PinnedDirectory, STORAGE};
+use crate::deploy::storage::{DirectoryOffer, PinnedDirectory, STORAGE};
 use crate::scheduling::jobs::DIRECTORIES;
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
 use crate::store::keys::HerdId;
 use runi_api::v1::{self as api, PinnedStorage};
-use runi_model::data_directory::{DataDirectory, is_within};
+use runi_model::data_directory::is_within;
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
 /// The data directories of the connected agents, by agent.
-type Offers = BTreeMap<String, Vec<DataDirectory>>;
+type Offers = BTreeMap<String, DirectoryOffer>;
 
 fn describe(herd: &HerdId, pinned: &PinnedDirectory, offers: &Offers) -> PinnedStorage {
     let holders = offers
         .iter()
-        .filter(|(_, directories)| pinned.find_among(directories).is_some());
+        .filter(|(_, offer)| pinned.find_among(offer.to_herd(herd.name())).is_some());
     PinnedStorage {
         id: pinned.id().to_owned(),
         herd: herd.name().to_owned(),
@@ -38,7 +38,7 @@ pub(super) async fn list_storage(
 ) -> RpcResult<api::ListStorageResponse> {
     require_admin(cluster, &request, "list data directories").await?;
     cluster.barn.catch_up().await?;
-    let offers = cluster.agents.directories_by_agent();
+    let offers = cluster.agents.offers_by_agent();
 
     let mut directories = Vec::new();
     for storage in STORAGE.values(&cluster.barn)? {
@@ -56,8 +56,7 @@ pub(super) async fn forget_storage(
     let api::ForgetStorageRequest { id, dry_run } = request.into_inner();
     cluster.barn.catch_up().await?;
 
-    let offers = cluster.agents.directories_by_agent();
-    require_lost(&id, &offers)?;
+    let offers = cluster.agents.offers_by_agent();
 
     let mut transaction = Transaction::default();
     let mut readers = AuditReaders::new();
@@ -77,6 +76,8 @@ pub(super) async fn forget_storage(
             .require(&key, row.revision)
             .try_put(&key, &storage)?;
     }
+
+    require_lost(&id, &directories, &offers)?;
 
     for deployment in DEPLOYMENTS.values(&cluster.barn)? {
         for herd in deployment
@@ -113,15 +114,18 @@ pub(super) async fn forget_storage(
 }
 
 /// A herd that starts over next to its old datasets would split their rows between two disks.
-fn require_lost(id: &str, offers: &Offers) -> Result<(), Status> {
-    for (agent, directories) in offers {
-        if let Some(directory) = directories.iter().find(|it| it.includes(id)) {
-            return Err(Status::failed_precondition(format!(
-                "the data directory is not lost: `{agent}` has it in `{}`; to use it on another \
-                 node, share or move it together with its `.runi`",
-                directory.path.display()
-            )));
-        }
+fn require_lost(id: &str, pins: &[PinnedStorage], offers: &Offers) -> Result<(), Status> {
+    let of_pins = pins.iter().flat_map(|pin| &pin.agents);
+    // An agent that is trusted with only some herds could claim the directories of others.
+    let unrestricted = offers.iter().filter(|(_, offer)| {
+        offer.herds.is_none() && offer.directories.iter().any(|it| it.includes(id))
+    });
+
+    match of_pins.chain(unrestricted.map(|(agent, _)| agent)).next() {
+        Some(agent) => Err(Status::failed_precondition(format!(
+            "the data directory is not lost, because `{agent}` has it; to use it on another node, \
+             share or move it together with its `.runi`"
+        ))),
+        None => Ok(()),
     }
-    Ok(())
 }

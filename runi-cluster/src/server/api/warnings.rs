@@ -81,9 +81,13 @@ pub(super) fn withheld_access(id: &HerdId, herd: &DeployedHerd) -> Vec<String> {
     let grantees: BTreeSet<String> = withheld.iter().map(Grant::grantee).collect();
 
     let warning = |grantee: &String| {
+        let kept = match herd.subsumed_for(grantee).as_slice() {
+            [] => String::new(),
+            locations => format!(", except for `{}`", locations.join("`, `")),
+        };
         format!(
             "the herd {id} gives `{grantee}` access that an earlier deployment revoked, so it \
-             stays revoked; if it is intended, apply this and then use `{}`",
+             stays revoked{kept}; if it is intended, apply this and then use `{}`",
             restore_command(grantee, id)
         )
     };
