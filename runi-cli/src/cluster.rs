@@ -28,6 +28,8 @@ pub(crate) struct ClusterSession {
 /// The timeout for a server's first response, since a frozen node can still accept connections. It
 /// exceeds the 3 s that a server waits before reporting that there is no leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+const INTERRUPTED: &str = "an earlier attempt was interrupted; if this command changes something, \
+                           `runi cluster audit` shows whether it took effect";
 /// How long a call is retried during a leader election.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(100));
@@ -144,6 +146,7 @@ impl ClusterSession {
         let mut unreachable = 0;
         let mut no_leader = None;
         let mut is_renewed = false;
+        let mut is_retry = false;
         let mut backoff = ELECTION_RETRY.backoff();
 
         loop {
@@ -184,12 +187,20 @@ impl ClusterSession {
             if !is_transient || unreachable > self.clients.borrow().len() {
                 // A "no leader" response is more informative than another server's connection
                 // error.
+                let was_reached = no_leader.is_some() || !is_transient;
                 let (status, address) = no_leader
                     .filter(|_| !has_responded && status.code() == Code::Unavailable)
                     .unwrap_or((status, address));
-                return Err(status_error(&status, &address));
+                let error = status_error(&status, &address);
+                // A server can fail between its commit and its response.
+                return Err(if is_retry && was_reached {
+                    error.hint(INTERRUPTED)
+                } else {
+                    error
+                });
             }
 
+            is_retry = true;
             self.clients.borrow_mut().rotate_left(1);
             if has_responded {
                 std::thread::sleep(backoff.next_delay());

@@ -196,6 +196,11 @@ async fn login(server: &ClusterServer, shell: &Shell) {
 }
 
 async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
+    // The credentials may have a CA from a rotation that this server has missed.
+    if known_login(server)?.is_none() {
+        server.catch_up().await?;
+    }
+
     match known_login(server)? {
         Some(login) => login
             .with_ca_certificate(server.identity().ca_certificate())

@@ -31,6 +31,12 @@ pub enum NodeError {
     #[error("`{}` does not belong to a cluster; use `--state` to choose another directory", .0.display())]
     NotJoined(PathBuf),
 
+    #[error(
+        "the restore into `{}` did not finish; repeat `runi cluster restore`, or delete the directory",
+        .0.display()
+    )]
+    UnfinishedRestore(PathBuf),
+
     #[error("this node has not joined a cluster yet; use `--join TOKEN`")]
     JoinTokenRequired,
 

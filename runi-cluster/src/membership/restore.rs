@@ -3,7 +3,7 @@
 use super::backup::BackupHeader;
 use super::error::NodeError;
 use super::leave::lock_stopped;
-use super::local_node::{LocalNode, STORE_DIRECTORY, store_directory, store_keyring};
+use super::local_node::{self, LocalNode, STORE_DIRECTORY, store_directory, store_keyring};
 use super::node_key::{KeyProtection, NodeKey};
 use super::registry::{NEXT_RAFT_ID, NODES, NodeRecord};
 use crate::auth::encryption::{decrypt, passphrase_identity};
@@ -17,6 +17,12 @@ use zeroize::Zeroizing;
 
 /// The maximum size of a backup's header, in bytes.
 const MAX_HEADER: u64 = 16 << 20;
+
+/// Exists until a restore has succeeded. Without it, a server would take the directory for a new one,
+/// and bootstrap an empty cluster.
+const RESTORE_MARKER: &str = "restoring";
+/// Holds the copy of a surviving server's replica.
+const SCRATCH_DIRECTORY: &str = "salvage";
 
 /// What a cluster is restored from.
 pub enum RestoreSource {
@@ -54,19 +60,43 @@ pub async fn restore(
     name: &str,
     protection: &KeyProtection,
 ) -> Result<(), NodeError> {
-    if LocalNode::read(directory)?.is_some() || directory.join(STORE_DIRECTORY).exists() {
-        return Err(restore_error(io::Error::other(format!(
-            "`{}` already contains cluster state; use an empty directory",
-            directory.display()
-        ))));
+    let refuse = |reason: &str| {
+        let message = format!("`{}` {reason}; use an empty directory", directory.display());
+        restore_error(io::Error::other(message))
+    };
+    let in_directory = |error| in_file(directory, error);
+    let _lock = lock_stopped(directory)
+        .map_err(in_directory)?
+        .ok_or_else(|| refuse("is in use"))?;
+
+    if is_restoring(directory) {
+        discard_attempt(directory).map_err(in_directory)?;
+    } else if LocalNode::read(directory)?.is_some() || directory.join(STORE_DIRECTORY).exists() {
+        return Err(refuse("already contains cluster state"));
     }
 
-    let prepared = prepare(source, directory, name, protection).await;
-    if prepared.is_err() {
-        // A partial state would block the next attempt.
-        let _ = std::fs::remove_dir_all(directory.join(STORE_DIRECTORY));
-    }
-    prepared
+    let marker = directory.join(RESTORE_MARKER);
+    runi_state::write_file(&marker, &[]).map_err(in_directory)?;
+    prepare(source, directory, name, protection).await?;
+    std::fs::remove_file(marker).map_err(in_directory)
+}
+
+/// Whether a restore into the directory has started, but not finished.
+pub(crate) fn is_restoring(directory: &Path) -> bool {
+    directory.join(RESTORE_MARKER).exists()
+}
+
+/// Removes what an unfinished restore has left.
+fn discard_attempt(directory: &Path) -> io::Result<()> {
+    let removals = [
+        std::fs::remove_file(directory.join(local_node::FILE)),
+        std::fs::remove_dir_all(directory.join(STORE_DIRECTORY)),
+        std::fs::remove_dir_all(directory.join(SCRATCH_DIRECTORY)),
+    ];
+    removals.into_iter().try_for_each(|removal| match removal {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    })
 }
 
 async fn prepare(
@@ -75,10 +105,6 @@ async fn prepare(
     name: &str,
     protection: &KeyProtection,
 ) -> Result<(), NodeError> {
-    // If this process is killed, the directory must not look new, or a server would bootstrap an
-    // empty cluster in it.
-    store_directory(directory).map_err(restore_error)?;
-
     let (state, keyring) = match source {
         RestoreSource::Backup { file, key } => {
             from_backup(file, key, directory).map_err(|error| in_file(file, error))?
@@ -95,7 +121,7 @@ async fn prepare(
         store_keyring(directory, &keyring.rotated(TOKEN_KEY_GRACE)?, &key)?;
         LocalNode::bootstrap(name, state.next_raft_id).write(directory)
     };
-    finish().map_err(restore_error)
+    finish().map_err(|error| in_file(directory, error))
 }
 
 /// Reports a restore error, because the cluster state does not exist yet.
@@ -159,7 +185,10 @@ async fn from_replica(
     }
     let _lock = lock_stopped(old)?.ok_or_else(|| io::Error::other("stop this server first"))?;
 
-    let scratch = tempfile::tempdir_in(directory)?;
+    let scratch = tempfile::Builder::new()
+        .prefix(SCRATCH_DIRECTORY)
+        .rand_bytes(0)
+        .tempdir_in(directory)?;
     let (copy, snapshot) = (
         scratch.path().join("replica"),
         scratch.path().join("snapshot"),

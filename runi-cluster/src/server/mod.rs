@@ -31,6 +31,7 @@ use crate::membership::local_node::{
 };
 use crate::membership::node_key::{KeyProtection, NodeKey};
 use crate::membership::registry::{NEXT_RAFT_ID, NODES, NodeRecord};
+use crate::membership::restore::is_restoring;
 use crate::scheduling::autoscaler::AutoscalerConfig;
 use crate::scheduling::gc::RetentionPolicy;
 use crate::scheduling::schedules;
@@ -274,6 +275,15 @@ impl ClusterServer {
         keyring.is_ok_and(|keyring| keyring.audiences().contains(&audience.as_str()))
     }
 
+    /// Waits until this server has applied all that the cluster has committed.
+    ///
+    /// # Errors
+    /// When the cluster has no leader.
+    pub async fn catch_up(&self) -> Result<(), NodeError> {
+        self.cluster.barn.wait_for_leader(STARTUP_TIMEOUT).await?;
+        Ok(self.cluster.barn.catch_up().await?)
+    }
+
     /// Whether this is the bootstrap node of a new or restored cluster.
     #[must_use]
     pub fn is_bootstrap_node(&self) -> bool {
@@ -331,6 +341,10 @@ async fn load_or_join(
     address: &str,
 ) -> Result<(LocalNode, NodeKey), NodeError> {
     let (directory, protection) = (options.directory.as_path(), &options.key_protection);
+
+    if is_restoring(directory) {
+        return Err(NodeError::UnfinishedRestore(directory.to_owned()));
+    }
 
     match (LocalNode::read(directory)?, &options.join) {
         (Some(node), _) if node.raft_id.is_none() => Err(NodeError::NotAServer),

@@ -13,9 +13,10 @@ use runi_api::v1::{
     Agent, BackupRequest, CreateJoinTokenRequest, DrainNodeRequest, GetStatusRequest,
     RemoveNodeRequest, RevokeJoinTokensRequest, RotateKeysRequest, Server,
 };
-use std::io::Write;
+use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tonic::Response;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -336,19 +337,19 @@ fn download_backup(
     // Only the owner may read a temporary file.
     let mut file = tempfile::NamedTempFile::new_in(directory).map_err(io())?;
 
-    let mut size = 0;
-    let mut written = Ok(());
-    cluster.read(
-        async |client| client.backup(request).await,
-        |part| {
-            size += part.content.len() as u64;
-            written = std::mem::replace(&mut written, Ok(()))
-                .and_then(|()| file.write_all(&part.content));
-        },
-    )?;
+    // The server can fail in the middle of the download, so each attempt starts over.
+    let written = cluster.call(async |client| {
+        let mut parts = client.backup(request.clone()).await?.into_inner();
+        let mut written = file.rewind().and_then(|()| file.as_file().set_len(0));
+        while let Some(part) = parts.message().await? {
+            written = written.and_then(|()| file.write_all(&part.content));
+        }
+        Ok(Response::new(written))
+    })?;
 
-    written
+    let size = written
         .and_then(|()| file.as_file().sync_all())
+        .and_then(|()| file.stream_position())
         .map_err(io())?;
     file.persist_noclobber(path)
         .map_err(|error| error.error)

@@ -142,6 +142,24 @@ fn an_agent_that_missed_a_rotation_reconnects() {
 }
 
 #[test]
+fn a_bootstrap_node_that_missed_a_rotation_keeps_the_credentials() {
+    let team = masking_team();
+    let root = team.root();
+    let mut cluster = Cluster::new();
+    cluster.add_three(root);
+    cluster.text(root, &["cluster", "status"]);
+
+    cluster.kill("one");
+    cluster.wait_for_leader(root, "one");
+    cluster.text(root, &["cluster", "rotate-keys"]);
+    let before = cluster.login();
+    cluster.add("one", root, SERVER);
+
+    assert_eq!(cluster.login()["refresh_token"], before["refresh_token"]);
+    assert!(before["refresh_token"].is_string());
+}
+
+#[test]
 fn runbook_for_a_stolen_server() {
     let team = masking_team();
     let root = team.root();
@@ -399,6 +417,8 @@ fn scheduled_backups_are_encrypted_and_restore_the_cluster() {
         ]
     };
     cluster.rejects(root, &restore("stranger"), "No matching keys");
+    let start = ["--state", state.to_str().unwrap()];
+    cluster.rejects(root, &[SERVER, &start].concat(), "did not finish");
     cluster.text(root, &restore("identity"));
     cluster.add("two", root, SERVER);
 
