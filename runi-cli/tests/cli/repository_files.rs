@@ -443,6 +443,7 @@ fn documents_in_comments_exist() {
 fn status_words_are_verbs() {
     const IRREGULAR: &[&str] = &[
         "Built",
+        "Forgot",
         "Found",
         "Fresh",
         "Kept",
