@@ -297,15 +297,18 @@ def history(args, stack):
     stack.callback(worker.kill)
     cluster.run("apply", "--wait", cwd=workspace)
 
-    rows = []
+    # The Raft log grows until each snapshot, so a single sample would show only the phase of that cycle.
+    rows, samples = [], []
     for runs in range(200, args.history + 1, 100):
         cluster.run("runs", "trigger", "--wait", cwd=workspace)
+        memory = re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{cluster.processes[0].pid}/status").read_text())[1]
+        disk = subprocess.run(["du", "-sk", cluster.work / "state-0"], capture_output=True).stdout.split()[0]
+        samples.append((int(memory), int(disk)))
         if runs % (args.history // 8) == 0:
-            memory = re.search(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{cluster.processes[0].pid}/status").read_text())[1]
-            disk = subprocess.check_output(["du", "-sk", cluster.work / "state-0"]).split()[0]
-            rows.append((f"{runs:,}", f"{int(memory) / 1000:.0f}", f"{int(disk) / 1000:.0f}"))
+            rows.append((f"{runs:,}", *(f"{max(sizes) / 1000:.0f}" for sizes in zip(*samples))))
+            samples.clear()
             print(*rows[-1], sep="; ", file=sys.stderr)
-    table(("runs", "memory without files, MB", "disk, MB"), *rows)
+    table(("runs", "peak memory without files, MB", "peak disk, MB"), *rows)
 
 
 def daily_loads(args, cluster, herd, scenarios):
@@ -406,7 +409,7 @@ def main():
     parser.add_argument("--features", default=10_000, type=int)
     parser.add_argument("--agents", default=1000, type=int)
     parser.add_argument("--runs", default=10_000, type=int)
-    parser.add_argument("--history", default=40_000, type=int, help="how many runs complete")
+    parser.add_argument("--history", default=64_000, type=int, help="how many runs complete")
     args = parser.parse_args()
     args.runi, args.load, args.work = args.runi.resolve(), args.load.resolve(), args.work.resolve()
     # Members must not outlive this script.
