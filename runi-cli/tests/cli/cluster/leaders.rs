@@ -87,11 +87,18 @@ fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
                 .iter()
                 .for_each(|name| drop(cluster.text(root, &["runs", "cancel", name])));
             cluster.add_account(root, "rita");
+            // An access token would expire when the clocks advance by an hour.
+            cluster.narrow("rita", root, "browser", &["--for", "8h"]);
             wait_for_next(&cluster, 1);
-            assert!(!cluster.page("rita", "").1.contains("late for its schedule"));
+            assert!(
+                !cluster
+                    .page("browser", "")
+                    .1
+                    .contains("late for its schedule")
+            );
             set(1);
             wait_for_next(&cluster, 2);
-            let page = cluster.page("rita", "").1;
+            let page = cluster.page("browser", "").1;
             assert!(
                 page.contains("<b>2</b> Stale") && page.contains("late for its schedule"),
                 "{page}"

@@ -74,7 +74,13 @@ impl Cluster {
 
     /// Lets an account create a scoped token, which [`Self::run_as`] knows as `name`. Returns its
     /// id.
-    fn narrow(&self, account: &str, root: &Path, name: &str, options: &[&str]) -> String {
+    pub(super) fn narrow(
+        &self,
+        account: &str,
+        root: &Path,
+        name: &str,
+        options: &[&str],
+    ) -> String {
         let out = self.account(name);
         let (code, text) = self.run_as(
             account,
