@@ -400,6 +400,19 @@ fn a_timeout_ends_the_wait_for_a_frozen_run() {
 }
 
 #[test]
+fn a_timeout_ends_the_wait_for_the_lock_of_a_state_file() {
+    let space = Space::rows_with(EARLIER, &[(" as rows\n", " as rows\n  @timeout(2s)\n")]);
+    space.write("out/_runi/lock", "");
+    let lock = std::fs::File::open(space.path("out/_runi/lock")).unwrap();
+    lock.lock().unwrap();
+
+    let run = space.runi(&["run"]);
+    assert_ne!(run.code, Some(0));
+    run.stderr_has(&["@timeout"]);
+    assert!(!space.exists("out/rows.csv"));
+}
+
+#[test]
 fn concurrent_runs_succeed_or_report_the_lock() {
     let space = Space::rows("id,name\n1,a\n");
     let children: Vec<Child> = (0..6).map(|_| start(&space, &["run", "--force"])).collect();

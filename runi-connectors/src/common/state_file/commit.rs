@@ -15,6 +15,8 @@ use runi_model::ir::WriteMode;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// The state file of one sink.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct StateWriter {
     sink: String,
     pub(super) spec: DatasetSpec,
     pub(super) file: StateFile,
+    interrupt: Arc<AtomicBool>,
 }
 
 impl StateWriter {
@@ -50,6 +53,7 @@ impl StateWriter {
             sink: spec.name.to_owned(),
             spec: spec.dataset.clone(),
             file,
+            interrupt: Arc::clone(&spec.interrupt),
         }))
     }
 
@@ -136,6 +140,7 @@ impl StateWriter {
             document,
             previous,
             commit,
+            interrupt: Arc::clone(&self.interrupt),
         }))
     }
 
@@ -186,6 +191,7 @@ pub(crate) struct PlannedLoad {
     /// The last load of the same interval, if its rows are still there.
     pub(crate) previous: Option<LoadRecord>,
     commit: StateCommit,
+    interrupt: Arc<AtomicBool>,
 }
 
 impl PlannedLoad {
@@ -236,7 +242,7 @@ impl PlannedLoad {
         commit.next_state(&self.document, &[]).map_err(|error| {
             StateConflict::from(error).into_error(&self.sink, commit.plan.update.spec())
         })?;
-        commit.file.check_writable()?;
+        commit.file.check_writable(&self.interrupt)?;
         Ok(commit)
     }
 }

@@ -29,6 +29,8 @@ use runi_model::record::{NotWritten, RowChanges};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// How often a listing is repeated because a commit has overtaken it.
 const MAX_LISTINGS: usize = 8;
@@ -281,6 +283,7 @@ pub(crate) struct FileTarget {
     is_per_interval: bool,
     writer: Option<StateWriter>,
     counter: RowCounter,
+    interrupt: Arc<AtomicBool>,
 }
 
 impl FileTarget {
@@ -301,6 +304,7 @@ impl FileTarget {
             is_per_interval: spec.path_template.is_some(),
             writer: StateWriter::open(stores, spec, output)?,
             counter: RowCounter::new(spec),
+            interrupt: Arc::clone(&spec.interrupt),
         })
     }
 
@@ -518,7 +522,7 @@ impl FileLoad<'_> {
             (FilePlan::Load(planned), Some(writer)) => (*planned, &writer.spec),
             (FilePlan::Rewrite(witness), _) => {
                 let file = StateFile::of_directory(&target.output);
-                file.check_writable()?;
+                file.check_writable(&target.interrupt)?;
                 let commit = RewriteCommit::new(file, &witness, &self.diff, written, removed);
                 return Ok(Some(StateStep::Rewrite(Box::new(commit))));
             }

@@ -12,6 +12,7 @@ use runi_model::error::with_causes;
 use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// A state takes about 30 bytes per interval, and 50 per partition.
@@ -55,13 +56,13 @@ impl StateFile {
     }
 
     /// Fails in phase one if phase two would not be allowed to replace the file.
-    pub(super) fn check_writable(&self) -> Result<(), StorageError> {
+    pub(super) fn check_writable(&self, interrupt: &AtomicBool) -> Result<(), StorageError> {
         // The rows were already staged in the same directory of the store.
         if remote_address(&self.0).is_some() {
             return Ok(());
         }
 
-        let _lock = self.lock()?;
+        let _lock = self.lock(interrupt)?;
         self.create_temporary()
             .map_err(StorageError::io("write", &self.0))?;
 
@@ -116,7 +117,8 @@ impl StateFile {
     }
 
     fn update_local<T>(&self, edit: impl Fn(&mut StateDocument) -> T) -> Result<T, StorageError> {
-        let Some(_lock) = self.lock()? else {
+        // This is phase two, which an interrupt must not abandon.
+        let Some(_lock) = self.lock(&AtomicBool::new(false))? else {
             // The directory of the dataset was deleted, so there is nothing to describe.
             return Ok(edit(&mut StateDocument::default()));
         };
@@ -145,7 +147,7 @@ impl StateFile {
     }
 
     /// Creates the directory and locks it. Returns `None` if its parent does not exist.
-    fn lock(&self) -> Result<Option<File>, StorageError> {
+    fn lock(&self, interrupt: &AtomicBool) -> Result<Option<File>, StorageError> {
         let path = self.lock_path();
         let opened =
             temp::create_shared(self.directory()).and_then(|()| temp::create_or_open(&path));
@@ -156,6 +158,9 @@ impl StateFile {
         let start = Instant::now();
         // On a file system without locks, a lost update only makes a load count as missing.
         while let Err(TryLockError::WouldBlock) = file.try_lock() {
+            if interrupt.load(Relaxed) {
+                return Err(StorageError::Interrupted);
+            }
             if start.elapsed() >= LOCK_TIMEOUT {
                 return Err(self.busy());
             }
