@@ -53,6 +53,11 @@ pub enum LaunchError {
     Overrides(Box<ContentsError>),
     #[error(transparent)]
     Mount(#[from] MountError),
+    #[error(
+        "the dataset `{location}` is missing from the data directory, although earlier runs have \
+         written it; move or restore it or, to continue without its rows, run `{adopt}`"
+    )]
+    MissingDataset { location: String, adopt: String },
     #[error("the slice has no standard input")]
     MissingStdin,
     #[error("cannot {action}: {source}")]

@@ -31,6 +31,7 @@ mod cgroups;
 mod error;
 mod executors;
 mod health;
+mod inventory;
 mod job;
 mod leftovers;
 mod memory;

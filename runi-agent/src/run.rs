@@ -3,6 +3,7 @@
 use crate::agent::{Agent, is_transient};
 use crate::error::LaunchError;
 use crate::executors::staging_prefix;
+use crate::inventory::TrackedDataset;
 use crate::job::{self, JOB_REQUEST};
 use crate::mount_plan::{MountPlan, MountPlanner};
 use crate::outcome::{AttemptOutcome, MAX_RECORD};
@@ -18,7 +19,7 @@ use runi_api::v1::{
     Start, Usage,
 };
 use runi_http::RetryPolicy;
-use runi_model::data_directory::working_directory;
+use runi_model::data_directory::{available_to, working_directory};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
@@ -62,7 +63,7 @@ pub(crate) fn attempt(run: &Run) -> Attempt {
     }
 }
 
-pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<bool>) {
+pub(crate) async fn run(agent: &Agent, mut start: Start, cancelled: watch::Receiver<bool>) {
     let run = start.run.clone().unwrap_or_default();
     let archive = agent
         .options
@@ -82,11 +83,18 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         ..AttemptOutcome::failed(error.to_string())
     };
     let mut end = match &fetched {
-        Ok(pipelines) => execute(
-            agent, start, &run, pipelines, &archive, &mut steps, cancelled,
-        )
-        .await
-        .unwrap_or_else(|error| failed(&error)),
+        Ok(pipelines) => {
+            let attempt = async {
+                let datasets = check_inventory(agent, &run, pipelines, &mut start)?;
+                let end = execute(
+                    agent, start, &run, pipelines, &archive, &mut steps, cancelled,
+                )
+                .await;
+                datasets.iter().for_each(TrackedDataset::record);
+                end
+            };
+            attempt.await.unwrap_or_else(|error| failed(&error))
+        }
         Err(error) => failed(error),
     };
     if end.has_lost_step
@@ -144,6 +152,49 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }
+}
+
+/// Rejects a run that would start a missing dataset afresh. An erasure continues, and reports it as
+/// not reached. Returns the datasets whose markers must be updated after the run.
+fn check_inventory(
+    agent: &Agent,
+    run: &Run,
+    pipelines: &[Pipeline],
+    start: &mut Start,
+) -> Result<Vec<TrackedDataset>, LaunchError> {
+    let directories = available_to(&run.herd, &agent.options.data).into_iter();
+    let directories: Vec<PathBuf> = directories.map(|directory| directory.path).collect();
+    let is_reset = run.full_refresh || run.adopt;
+
+    let mut datasets = Vec::new();
+    for pipeline in pipelines {
+        if pipeline.herd_in(&run.workspace) != run.herd {
+            continue;
+        }
+
+        for dataset in TrackedDataset::written_by(pipeline, &directories, &start.outputs) {
+            if is_reset || !dataset.is_missing() {
+                datasets.push(dataset);
+                continue;
+            }
+
+            let error = LaunchError::MissingDataset {
+                location: dataset.location.to_string(),
+                adopt: format!(
+                    "runi runs trigger {} --adopt --env {}",
+                    pipeline.slug, run.environment
+                ),
+            };
+            if !run.job().is_for_herd() {
+                return Err(error);
+            }
+            start.doubts.push(error.to_string());
+        }
+    }
+
+    // A stream runs for a long time, and its agent may not see it end.
+    datasets.iter().for_each(TrackedDataset::record);
+    Ok(datasets)
 }
 
 /// Runs the slice to completion. A failed run is an `Ok` outcome.

@@ -83,11 +83,20 @@ pub(crate) fn forget(
         {
             let path =
                 ScenarioPath::new(&current.workspace, &current.environment, &before.herd, name);
-            transaction = remove_tracks(barn, transaction, &DELIVERED, &path)?;
-            transaction = remove_tracks(barn, transaction, &RESULTS, &path)?;
+            transaction = forget_scenario(barn, transaction, &path)?;
         }
     }
     Ok(transaction)
+}
+
+/// Deletes the deliveries and results of a scenario whose outputs are no longer those that it wrote.
+pub(crate) fn forget_scenario(
+    barn: &Barn,
+    transaction: Transaction,
+    scenario: &ScenarioPath,
+) -> Result<Transaction, BarnError> {
+    let transaction = remove_tracks(barn, transaction, &DELIVERED, scenario)?;
+    remove_tracks(barn, transaction, &RESULTS, scenario)
 }
 
 /// Converts a dataset to its API form, with its last successful run.

@@ -3,6 +3,7 @@
 
 pub(crate) mod approvals;
 pub(crate) mod artifacts;
+pub(crate) mod broken_inputs;
 pub(crate) mod consumers;
 pub(crate) mod datasets;
 pub(crate) mod deployment;

@@ -60,7 +60,7 @@ impl PinnedDirectory {
         self.directory.ids.first().map_or("", String::as_str)
     }
 
-    fn holds(&self, location: &LocationPattern) -> bool {
+    pub(crate) fn holds(&self, location: &LocationPattern) -> bool {
         if location.is_relative() {
             return self.is_working;
         }

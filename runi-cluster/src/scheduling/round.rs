@@ -15,6 +15,7 @@ use super::streams::{self, StreamSupervision};
 use super::{backfill, executors, jobs};
 use crate::auth::herds::find_herds;
 use crate::catalog::budgets::{self, budgets};
+use crate::deploy::broken_inputs::BrokenInputs;
 use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
@@ -59,14 +60,8 @@ pub(crate) async fn run_round(
     for (run, revision) in queue {
         if let Some(reason) = round.streams.stops.get(&run.id) {
             controller.runs.stop_stream(run, revision, reason).await?;
-        } else if run.state() == State::Running
-            && run.cancelled_by.is_empty()
-            && round.has_lost_grant(&run)
-        {
-            controller
-                .runs
-                .stop_stream(run, revision, LOST_GRANT)
-                .await?;
+        } else if let Some(reason) = round.stop_reason(&run) {
+            controller.runs.stop_stream(run, revision, &reason).await?;
         } else if run.state() == State::Running {
             recover_if_lost(controller, run, revision).await?;
         } else if run.state() == State::Waiting {
@@ -120,6 +115,7 @@ enum Admission {
     Ready,
     Blocked(String),
     Skip(String),
+    Fail(String),
     /// Skipped because an upstream run did not succeed.
     UpstreamFailed(String),
 }
@@ -132,6 +128,7 @@ struct SchedulingRound<'c> {
     budgets: BTreeMap<HerdId, Budget>,
     nodes: Arc<[AgentNode]>,
     datasets: Arc<DatasetIndex>,
+    broken_inputs: BrokenInputs,
     holds: ErasureHolds,
     streams: StreamSupervision,
     /// The artifact of each scenario's newest queued run.
@@ -197,6 +194,7 @@ impl<'c> SchedulingRound<'c> {
             budgets,
             nodes: nodes.into(),
             datasets: controller.runs.datasets.index()?,
+            broken_inputs: BrokenInputs::load(barn)?,
             pinned: BTreeMap::new(),
             holds,
             streams,
@@ -238,6 +236,11 @@ impl<'c> SchedulingRound<'c> {
         match self.admit(&run, &deployed)? {
             Admission::Ready => self.place(run, revision, deployment, &deployed),
             Admission::Skip(reason) => self.skip(run, revision, &reason).await,
+            Admission::Fail(reason) => {
+                change(&mut run, State::Failed, reason);
+                self.unplaced.push((run, revision));
+                Ok(())
+            }
             Admission::UpstreamFailed(reason) => {
                 run.upstream_failed = true;
                 self.skip(run, revision, &reason).await
@@ -253,20 +256,31 @@ impl<'c> SchedulingRound<'c> {
         }
     }
 
-    /// Whether a run is a stream whose read grant was revoked. Other runs end soon, and their agents
-    /// check each start.
+    /// The scenario of a run, if it is a continuous stream. Other runs end soon, and each of their
+    /// starts is checked.
+    fn deployed_stream(&self, run: &Run) -> Option<&DeployedScenario> {
+        run.following.as_ref()?;
+        let id = EnvironmentId::new(&run.workspace, &run.environment);
+        let deployment = self.datasets.sources.deployments.get(&id)?;
+        deployment.scenarios.get(&run.scenario)
+    }
+
+    /// Whether a run is a stream whose read grant was revoked.
     fn has_lost_grant(&self, run: &Run) -> bool {
-        let deployed = || {
-            let id = EnvironmentId::new(&run.workspace, &run.environment);
-            self.datasets
-                .sources
-                .deployments
-                .get(&id)?
-                .scenarios
-                .get(&run.scenario)
-        };
-        run.following.is_some()
-            && deployed().is_some_and(|it| self.datasets.lacks_grant(&HerdId::of(run), it))
+        let deployed = self.deployed_stream(run);
+        deployed.is_some_and(|it| self.datasets.lacks_grant(&HerdId::of(run), it))
+    }
+
+    /// Why a running stream may no longer read its inputs, if so.
+    fn stop_reason(&self, run: &Run) -> Option<String> {
+        if run.state() != State::Running || !run.cancelled_by.is_empty() {
+            return None;
+        }
+        if self.has_lost_grant(run) {
+            return Some(LOST_GRANT.to_owned());
+        }
+        self.broken_inputs
+            .rejection(run, self.deployed_stream(run)?)
     }
 
     fn is_superseded(&self, run: &Run) -> bool {
@@ -307,6 +321,9 @@ impl<'c> SchedulingRound<'c> {
             || is_triggered && self.datasets.lacks_grant(&HerdId::of(run), deployed)
         {
             return Ok(Admission::Blocked(format!("waiting, because {LOST_GRANT}")));
+        }
+        if let Some(reason) = self.broken_inputs.rejection(run, deployed) {
+            return Ok(Admission::Fail(reason));
         }
         if let Some(reason) = self.holds.reason(run, &self.active) {
             return Ok(Admission::Blocked(reason));

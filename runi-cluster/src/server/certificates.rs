@@ -6,7 +6,7 @@ use crate::membership::error::NodeError;
 use crate::membership::local_node::{CA_FILE, store_certificate};
 use crate::membership::registry::NODES;
 use crate::store::BarnError;
-use crate::store::tls::{CertificateAuthority, NodePublicKey, NodeRole, server_config};
+use crate::store::tls::{CertificateAuthority, NodePublicKey, NodeRole, is_expired, server_config};
 use crate::util::DAY;
 use runi_api::SERVER_NAME;
 use runi_api::v1::Certificate;
@@ -35,6 +35,10 @@ impl CertificateFiles {
             std::fs::read(&self.key).ok()?,
         );
         Some(blake3::hash(&[chain, key].concat()))
+    }
+
+    fn is_expired(&self) -> bool {
+        std::fs::read(&self.chain).is_ok_and(|chain| is_expired(&chain))
     }
 
     fn load(&self) -> Result<Arc<ServerConfig>, NodeError> {
@@ -184,7 +188,7 @@ impl ServerCertificates {
     /// Follows the registered servers, the CA and the operator's files. Never returns.
     pub(super) async fn keep_current(self: Arc<Self>) {
         let barn = &self.cluster.barn;
-        let (mut seen, mut loaded) = (0, None);
+        let (mut seen, mut loaded, mut was_expired) = (0, None, false);
 
         loop {
             let revision = *barn.revisions().borrow();
@@ -206,6 +210,19 @@ impl ServerCertificates {
                     Ok(new) => *lock(config) = new,
                     Err(error) => tracing::warn!(target: "runi::waiting", "{error}"),
                 }
+            }
+
+            if let Some((files, _)) = &self.operator {
+                let is_expired = files.is_expired();
+                if is_expired && !was_expired {
+                    tracing::warn!(
+                        target: "runi::waiting",
+                        "the certificate in `{}` has expired, so clients will reject it; replace \
+                         the file, which needs no restart",
+                        files.chain.display()
+                    );
+                }
+                was_expired = is_expired;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

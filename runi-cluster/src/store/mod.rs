@@ -164,8 +164,9 @@ impl Barn {
             enable_leader_restore: Some(false),
             // Large states take minutes.
             install_snapshot_timeout: 1_800_000,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(50_000),
-            max_in_snapshot_log_to_keep: 10_000,
+            // A run takes about five entries, so the log covers a few thousand runs.
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(20_000),
+            max_in_snapshot_log_to_keep: 5_000,
             purge_batch_size: 256,
             ..Config::default()
         };

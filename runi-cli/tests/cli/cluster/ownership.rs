@@ -569,6 +569,73 @@ fn a_herd_can_be_moved_out_of_a_data_root() {
 }
 
 #[test]
+fn a_table_that_a_move_leaves_behind_does_not_start_empty() {
+    let append = copy("pay", "in/rows.csv", "out/pay.csv")
+        .replace("type=csv, path=\"out", "type=csv, mode=append, path=\"out");
+    let ledger = Team::new("ledger", "finance", &[append]);
+    let root = ledger.root();
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let cluster = cluster_with_two_disks(&ledger, old.path(), new.path());
+    let move_over = |name: &str| {
+        let target = new.path().join(name);
+        let _ = std::fs::remove_dir_all(&target);
+        std::fs::rename(old.path().join("finance").join(name), target).unwrap();
+    };
+    let table = new.path().join("out/pay.csv");
+    let trigger = ["runs", "trigger", "pay", "--wait"];
+
+    move_over(".runi");
+    let refused = errors(&cluster.run(root, &trigger));
+    assert!(refused.contains("`out/pay.csv` is missing"), "{refused}");
+    assert!(!table.exists());
+
+    move_over("out");
+    cluster.text(root, &trigger);
+    wait_for_file(&table, &format!("{ROWS}3,c\n"));
+
+    std::fs::remove_dir_all(new.path().join("out")).unwrap();
+    assert!(!cluster.run(root, &trigger).status.success());
+    cluster.text(root, &[&trigger[..], &["--adopt"]].concat());
+    wait_for_file(&table, "id,note\n3,c\n");
+}
+
+#[test]
+fn a_broken_consumer_fails_until_one_side_resolves_the_change() {
+    let teams = TwoTeams::isolated();
+    let (cluster, ledger, site) = (&teams.cluster, &teams.ledger, &teams.site);
+    let contract = "contracts/row.contract";
+    let release = |old: &str, new: &str| {
+        ledger.space.replace(contract, old, new);
+        ledger.expect(cluster, &["apply", "--allow-breaking", "--wait"], 0, "");
+    };
+    let trigger = ["runs", "trigger", "visits", "--wait"];
+
+    release("@required", "@required @unit(s)");
+    teams.grant("web = [\"out\"]");
+    site.relocate(&[("sources.rows", &teams.path("finance/out/pay.csv"))]);
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+
+    // A later release is compared with the last one that the consumer could read.
+    release("@unit(s)", "@unit(ms)");
+    site.expect(cluster, &trigger, 1, "now in ms");
+    release("@required", "@required @range(min=0)");
+    site.expect(cluster, &trigger, 1, "now in ms");
+    release("@unit(ms)", "@unit(s)");
+    site.expect(cluster, &trigger, 0, "");
+
+    release("@unit(s)", "@unit(ms)");
+    site.expect(cluster, &trigger, 1, "visits --adopt --env prod");
+    site.expect(cluster, &[&trigger[..], &["--adopt"]].concat(), 0, "");
+    site.expect(cluster, &trigger, 0, "");
+
+    release("@unit(ms)", "@unit(s)");
+    site.expect(cluster, &trigger, 1, "now in s");
+    site.space
+        .replace(contract, "@required", "@required @unit(s)");
+    site.expect(cluster, &["apply", "--wait"], 0, "");
+}
+
+#[test]
 fn only_an_administrator_can_forget_a_directory_and_only_if_it_is_lost() {
     let ledger = Team::new(
         "ledger",

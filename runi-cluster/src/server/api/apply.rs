@@ -84,6 +84,7 @@ pub(crate) async fn apply_as(
     key: Option<IdempotencyKey>,
     origin: ApplyContext,
 ) -> Result<ApplyOutcome, Status> {
+    let is_gitops = origin.fetched.is_some();
     let PlanComparison {
         declared,
         previous,
@@ -92,7 +93,7 @@ pub(crate) async fn apply_as(
         herds,
         datasets,
         policy_revision,
-    } = revalidate(cluster, caller, plan, origin.fetched.is_some()).await?;
+    } = revalidate(cluster, caller, plan, is_gitops).await?;
     if plan.actions.is_empty() {
         return Ok(ApplyOutcome::Started(Vec::new()));
     }
@@ -108,13 +109,9 @@ pub(crate) async fn apply_as(
     );
     let transaction = transaction.require(policy_key(&desired.environment), policy_revision);
 
-    let (uploader, commit) = cluster
-        .artifacts
-        .find(&plan.artifact)?
-        .map(|stored| (stored.by, stored.commit))
-        .ok_or_else(stale)?;
-    let change = change(&plan, previous.as_ref(), &commit, origin.fetched.is_some());
-    let authors = origin.authors.into_iter().chain([uploader]);
+    let stored = cluster.artifacts.find(&plan.artifact)?.ok_or_else(stale)?;
+    let change = change(&plan, previous.as_ref(), &stored.commit, is_gitops);
+    let authors = origin.authors.into_iter().chain([stored.by]);
     let (transaction, demands) = match cluster
         .approvals
         .check(transaction, change, &caller.name, authors)
@@ -144,6 +141,9 @@ pub(crate) async fn apply_as(
     }
     transaction = metadata::record_contracts(&cluster.barn, transaction, &declared, &caller.name)?;
     transaction = runs.iter().fold(transaction, drift::mark_unproven);
+    transaction = datasets
+        .record_broken_inputs(&cluster.barn, &cluster.artifacts, transaction)
+        .await?;
 
     let approved_by = demands
         .iter()

@@ -5,6 +5,7 @@ use super::{IDEMPOTENCY_KEY, RpcResult, caller, traceparent};
 use crate::auth::audit::{only, record_for};
 use crate::auth::caller::Caller;
 use crate::auth::herds::find_herd;
+use crate::deploy::broken_inputs;
 use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::scheduling::backfill::Backfill;
 use crate::scheduling::decisions::replay;
@@ -269,7 +270,10 @@ pub(super) async fn start_runs(
         run.traceparent.clone_from(&parent);
     }
 
-    let transaction = Transaction::default().require(&deployed, revision);
+    let mut transaction = Transaction::default().require(&deployed, revision);
+    for run in runs.iter().filter(|run| run.adopt) {
+        transaction = broken_inputs::accept(&cluster.barn, transaction, run)?;
+    }
     let transaction = audit_start(transaction, &deployment, &runs, &during, &caller)?;
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
         return Ok(Response::new(api::StartRunsResponse { runs }));

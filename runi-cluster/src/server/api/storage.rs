@@ -3,15 +3,17 @@
 use super::RpcResult;
 use super::accounts::require_admin;
 use crate::auth::audit::{AuditReaders, record_for};
+use crate::catalog::deliveries;
 use crate::deploy::deployment::DEPLOYMENTS;
 use crate::deploy::drift;
 use crate::deploy::storage::{DirectoryOffer, PinnedDirectory, STORAGE};
 use crate::scheduling::jobs::DIRECTORIES;
 use crate::server::cluster::Cluster;
-use crate::store::Transaction;
-use crate::store::keys::HerdId;
+use crate::store::keys::{HerdId, ScenarioPath};
+use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, PinnedStorage};
 use runi_model::data_directory::is_within;
+use runi_model::location_pattern::LocationPattern;
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
@@ -71,6 +73,7 @@ pub(super) async fn forget_storage(
 
         directories.extend(lost.iter().map(|it| describe(&storage.herd, it, &offers)));
         readers.insert(storage.herd.clone(), None);
+        transaction = forget_outputs(&cluster.barn, transaction, &storage.herd, &lost)?;
         let key = STORAGE.key(&storage.herd);
         transaction = transaction
             .require(&key, row.revision)
@@ -78,17 +81,6 @@ pub(super) async fn forget_storage(
     }
 
     require_lost(&id, &directories, &offers)?;
-
-    for deployment in DEPLOYMENTS.values(&cluster.barn)? {
-        for herd in deployment
-            .herds()
-            .iter()
-            .filter(|it| readers.contains_key(it))
-        {
-            let herd = Some(herd.name());
-            transaction = drift::mark_unknown(&cluster.barn, transaction, &deployment, herd)?;
-        }
-    }
 
     // Otherwise each erasure would report the directory as not reached.
     for row in DIRECTORIES.rows(&cluster.barn)? {
@@ -111,6 +103,36 @@ pub(super) async fn forget_storage(
         }
     }
     Ok(Response::new(api::ListStorageResponse { directories }))
+}
+
+/// Marks a herd's scenarios as drifted, and removes what the catalog knows about the lost datasets.
+fn forget_outputs(
+    barn: &Barn,
+    mut transaction: Transaction,
+    herd: &HerdId,
+    lost: &[PinnedDirectory],
+) -> Result<Transaction, BarnError> {
+    for deployment in DEPLOYMENTS.values(barn)? {
+        if !deployment.herds().contains(herd) {
+            continue;
+        }
+        transaction = drift::mark_unknown(barn, transaction, &deployment, Some(herd.name()))?;
+
+        let (workspace, environment) = (&deployment.workspace, &deployment.environment);
+        for (name, deployed) in &deployment.scenarios {
+            let mut outputs = deployed.outputs.iter();
+            let has_lost_output = outputs.any(|output| {
+                let location = LocationPattern::new(&output.location);
+                lost.iter().any(|directory| directory.holds(&location))
+            });
+
+            if deployed.herd == herd.name() && has_lost_output {
+                let path = ScenarioPath::new(workspace, environment, herd.name(), name);
+                transaction = deliveries::forget_scenario(barn, transaction, &path)?;
+            }
+        }
+    }
+    Ok(transaction)
 }
 
 /// A herd that starts over next to its old datasets would split their rows between two disks.

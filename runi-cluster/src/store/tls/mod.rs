@@ -8,7 +8,7 @@ mod authority;
 mod verify;
 
 pub(crate) use authority::{CertificateAuthority, NodeRole};
-pub(crate) use verify::Peer;
+pub(crate) use verify::{Peer, is_expired};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

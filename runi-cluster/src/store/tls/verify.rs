@@ -49,6 +49,19 @@ impl Peer {
     }
 }
 
+/// Whether the first certificate of a PEM chain has expired.
+pub(crate) fn is_expired(chain: &[u8]) -> bool {
+    let check = || {
+        let first = CertificateDer::from_pem_slice(chain).ok()?;
+        let leaf = webpki::EndEntityCert::try_from(&first).ok()?;
+        // The validity period is checked before an issuer is looked for.
+        let usage = webpki::KeyUsage::server_auth();
+        leaf.verify_for_usage(&[], &[], &[], UnixTime::now(), usage, None, None)
+            .err()
+    };
+    matches!(check(), Some(webpki::Error::CertExpired { .. }))
+}
+
 pub(super) fn ca_verifier(ca_certificate: &str) -> io::Result<Arc<WebPkiServerVerifier>> {
     let mut roots = RootCertStore::empty();
     let certificate = CertificateDer::from_pem_slice(ca_certificate.as_bytes()).map_err(other)?;
@@ -152,5 +165,23 @@ impl ClientCertVerifier for ProofOfPossession {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiry_is_detected_without_the_issuer() {
+        let valid_until = |year| {
+            let mut params = rcgen::CertificateParams::new(["runi.example".to_owned()]).unwrap();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let key = rcgen::KeyPair::generate().unwrap();
+            params.self_signed(&key).unwrap().pem()
+        };
+
+        assert!(is_expired(valid_until(2001).as_bytes()));
+        assert!(!is_expired(valid_until(2999).as_bytes()));
     }
 }
