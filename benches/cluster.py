@@ -356,10 +356,14 @@ def fairness(args, stack):
     starts = [at(run, "started") for run in runs if run["herd"] == "busy" and "started" in run]
     singles = [run for run in runs if run["herd"] == "quiet" and at(run, "created") > min(starts)][:10]
     overtakers = [sum(at(run, "created") < start < at(run, "started") for start in starts) for run in singles]
+    # A round that is in progress when a run arrives fills a slot that was free before.
+    ends = [at(run, "ended") for run in runs if run["herd"] == "busy" and "ended" in run]
+    freed = lambda run: min(end for end in ends if end > at(run, "created"))
+    lost = [sum(freed(run) < start < at(run, "started") for start in starts) for run in singles]
     waits = [at(run, "started") - at(run, "created") for run in singles]
     table(
-        ("single runs", "backfill runs still queued", "backfill runs that started first", "longest wait, s"),
-        (len(singles), queued, ", ".join(map(str, overtakers)), f"{max(waits):.2f}"),
+        ("single runs", "backfill runs still queued", "backfill runs that started first", "after the next slot became free", "longest wait, s"),
+        (len(singles), queued, ", ".join(map(str, overtakers)), ", ".join(map(str, lost)), f"{max(waits):.2f}"),
     )
 
 
@@ -409,7 +413,7 @@ def main():
     parser.add_argument("--features", default=10_000, type=int)
     parser.add_argument("--agents", default=1000, type=int)
     parser.add_argument("--runs", default=10_000, type=int)
-    parser.add_argument("--history", default=64_000, type=int, help="how many runs complete")
+    parser.add_argument("--history", default=40_000, type=int, help="how many runs complete")
     args = parser.parse_args()
     args.runi, args.load, args.work = args.runi.resolve(), args.load.resolve(), args.work.resolve()
     # Members must not outlive this script.

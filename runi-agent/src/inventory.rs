@@ -6,18 +6,26 @@
 
 use runi_model::ir::{Pipeline, SinkNode, WriteMode, scheme};
 use runi_model::location_pattern::LocationPattern;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The subdirectory of `.runi` with the markers.
 const MARKERS: &str = "inventory";
 
-/// A local dataset whose rows a single run cannot recreate.
+/// How often the markers are updated while a run is in progress.
+const RECORD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A local file, directory or database that a run writes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TrackedDataset {
     /// The data directory that holds it.
     base: PathBuf,
     /// Relative to `base`, so that it does not change in a move.
     pub location: LocationPattern,
+    /// Whether the sink keeps rows that the run cannot recreate. Other sinks get no marker, but must not
+    /// recreate a database that has one.
+    accumulates: bool,
 }
 
 impl TrackedDataset {
@@ -29,6 +37,7 @@ impl TrackedDataset {
         outputs: &str,
     ) -> Vec<Self> {
         let outputs = Some(outputs).filter(|outputs| !outputs.is_empty());
+        let keeps_rows = pipeline.interval.is_some() || pipeline.reads_previous();
         let locate = |sink: &SinkNode| {
             let redirected = sink.location.redirected(&pipeline.environment, outputs);
             let path = match sink.location.database_file() {
@@ -36,17 +45,14 @@ impl TrackedDataset {
                 None => &redirected,
             };
             let is_local = scheme(path).is_none() && sink.location.format.connection().is_none();
-            Self::locate(path, directories).filter(|_| is_local)
+            let accumulates = keeps_rows || !overwrites(&sink.mode);
+            Self::locate(path, directories, accumulates).filter(|_| is_local)
         };
 
-        let sinks = pipeline.sinks.iter();
-        sinks
-            .filter(|sink| pipeline.interval.is_some() || !overwrites(&sink.mode))
-            .filter_map(locate)
-            .collect()
+        pipeline.sinks.iter().filter_map(locate).collect()
     }
 
-    fn locate(path: &str, directories: &[PathBuf]) -> Option<Self> {
+    fn locate(path: &str, directories: &[PathBuf], accumulates: bool) -> Option<Self> {
         let location = LocationPattern::new(path).resolve(directories.first()?.to_str()?);
         if location.is_reserved() {
             return None;
@@ -58,6 +64,7 @@ impl TrackedDataset {
             Some(Self {
                 base: base.clone(),
                 location: LocationPattern::new(relative.to_str()?),
+                accumulates,
             })
         })
     }
@@ -67,21 +74,26 @@ impl TrackedDataset {
         self.marker().exists() && !self.exists()
     }
 
-    /// Updates its marker. An error is only logged, because it does not affect the run's rows.
+    /// Adds its marker once it exists. An error is only logged, because it does not affect the run's rows.
     pub(crate) fn record(&self) {
         let marker = self.marker();
-        let result = match (self.exists(), marker.exists()) {
-            (true, false) => runi_state::create_directory(&self.base, MARKERS)
-                .map_err(std::io::Error::other)
-                .and_then(|_| {
-                    runi_state::write_file(&marker, self.location.to_string().as_bytes())
-                }),
-            (false, true) => std::fs::remove_file(&marker),
-            _ => Ok(()),
-        };
+        if !self.accumulates || marker.exists() || !self.exists() {
+            return;
+        }
 
-        if let Err(error) = result {
+        let written = runi_state::create_directory(&self.base, MARKERS)
+            .map_err(std::io::Error::other)
+            .and_then(|_| runi_state::write_file(&marker, self.location.to_string().as_bytes()));
+        if let Err(error) = written {
             tracing::warn!(%error, marker = %marker.display(), "cannot update the inventory");
+        }
+    }
+
+    /// Removes its marker after a run that was allowed to leave it without rows.
+    pub(crate) fn forget_if_missing(&self) {
+        if self.is_missing() {
+            // A marker that remains only makes the next run ask again.
+            let _ = std::fs::remove_file(self.marker());
         }
     }
 
@@ -92,11 +104,12 @@ impl TrackedDataset {
     }
 
     /// An empty directory does not count, because the agent creates the directories of outputs.
+    /// Neither do staged files.
     fn exists(&self) -> bool {
         let prefix = self.location.literal_prefix();
         let path = self.base.join(prefix.to_string());
         if prefix == self.location {
-            return path.is_file() || names_in(&path).next().is_some();
+            return path.is_file() || names_in(&path).any(|name| !name.starts_with('.'));
         }
 
         // The files of an interval can share their directory with other datasets and their state.
@@ -105,6 +118,14 @@ impl TrackedDataset {
             .filter(|name| !name.starts_with(['.', '_']))
             .map(|name| LocationPattern::new(&prefix.join(name).to_string_lossy()))
             .any(|entry| entry.overlaps(&self.location))
+    }
+}
+
+/// Records the datasets while a run writes them, because a stream may outlive its agent. Never returns.
+pub(crate) async fn keep_recording(datasets: &[TrackedDataset]) -> Infallible {
+    loop {
+        datasets.iter().for_each(TrackedDataset::record);
+        tokio::time::sleep(RECORD_INTERVAL).await;
     }
 }
 
@@ -136,7 +157,7 @@ mod tests {
             std::fs::create_dir_all(base.join("out/_runi")).unwrap();
             std::fs::write(base.join("out/other.parquet"), "").unwrap();
 
-            let dataset = TrackedDataset::locate(location, &[base]).unwrap();
+            let dataset = TrackedDataset::locate(location, &[base], true).unwrap();
             dataset.record();
             assert!(!dataset.is_missing(), "{location}");
 
@@ -145,8 +166,9 @@ mod tests {
             assert!(!dataset.is_missing(), "{location}");
 
             std::fs::remove_file(&file).unwrap();
-            assert!(dataset.is_missing(), "{location}");
             dataset.record();
+            assert!(dataset.is_missing(), "{location}");
+            dataset.forget_if_missing();
             assert!(!dataset.is_missing(), "{location}");
         }
     }

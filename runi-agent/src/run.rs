@@ -3,7 +3,7 @@
 use crate::agent::{Agent, is_transient};
 use crate::error::LaunchError;
 use crate::executors::staging_prefix;
-use crate::inventory::TrackedDataset;
+use crate::inventory::{TrackedDataset, keep_recording};
 use crate::job::{self, JOB_REQUEST};
 use crate::mount_plan::{MountPlan, MountPlanner};
 use crate::outcome::{AttemptOutcome, MAX_RECORD};
@@ -14,6 +14,7 @@ use crate::steps::StepSlices;
 use crate::stream::StreamSupervisor;
 use crate::usage;
 use prost::Message;
+use runi_api::v1::run::State;
 use runi_api::v1::{
     AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run,
     Start, Usage,
@@ -86,12 +87,19 @@ pub(crate) async fn run(agent: &Agent, mut start: Start, cancelled: watch::Recei
         Ok(pipelines) => {
             let attempt = async {
                 let datasets = check_inventory(agent, &run, pipelines, &mut start)?;
-                let end = execute(
+                let execution = execute(
                     agent, start, &run, pipelines, &archive, &mut steps, cancelled,
-                )
-                .await;
+                );
+                let end = tokio::select! {
+                    end = execution => end?,
+                    never = keep_recording(&datasets) => match never {},
+                };
+
                 datasets.iter().for_each(TrackedDataset::record);
-                end
+                if end.state == State::Succeeded && (is_reset(&run) || run.job().is_some()) {
+                    datasets.iter().for_each(TrackedDataset::forget_if_missing);
+                }
+                Ok(end)
             };
             attempt.await.unwrap_or_else(|error| failed(&error))
         }
@@ -154,6 +162,11 @@ pub(crate) async fn run(agent: &Agent, mut start: Start, cancelled: watch::Recei
     }
 }
 
+/// Whether a run may start its datasets afresh.
+fn is_reset(run: &Run) -> bool {
+    run.full_refresh || run.adopt
+}
+
 /// Rejects a run that would start a missing dataset afresh. An erasure continues, and reports it as
 /// not reached. Returns the datasets whose markers must be updated after the run.
 fn check_inventory(
@@ -164,7 +177,6 @@ fn check_inventory(
 ) -> Result<Vec<TrackedDataset>, LaunchError> {
     let directories = available_to(&run.herd, &agent.options.data).into_iter();
     let directories: Vec<PathBuf> = directories.map(|directory| directory.path).collect();
-    let is_reset = run.full_refresh || run.adopt;
 
     let mut datasets = Vec::new();
     for pipeline in pipelines {
@@ -173,7 +185,7 @@ fn check_inventory(
         }
 
         for dataset in TrackedDataset::written_by(pipeline, &directories, &start.outputs) {
-            if is_reset || !dataset.is_missing() {
+            if is_reset(run) || !dataset.is_missing() {
                 datasets.push(dataset);
                 continue;
             }
@@ -192,8 +204,6 @@ fn check_inventory(
         }
     }
 
-    // A stream runs for a long time, and its agent may not see it end.
-    datasets.iter().for_each(TrackedDataset::record);
     Ok(datasets)
 }
 

@@ -2,12 +2,12 @@
 //! repository.
 
 use super::artifacts::ArtifactStore;
-use super::broken_inputs::{BrokenInput, SinkVersion};
+use super::broken_inputs;
 use super::datasets::Dataset;
 use super::deployment::Deployment;
 use super::ownership::DatasetChange;
 use super::sink_change::SinkChange;
-use crate::store::keys::HerdId;
+use crate::store::keys::{HerdId, ScenarioId};
 use crate::store::{Barn, Transaction};
 use crate::util::blocking;
 use runi_api::v1::BrokenConsumer;
@@ -34,7 +34,6 @@ fn shorten(text: &str) -> String {
 struct Consumer<'c> {
     deployment: &'c Deployment,
     scenario: &'c str,
-    digest: &'c str,
     herd: HerdId,
     dataset: &'c Arc<Dataset>,
 }
@@ -49,14 +48,13 @@ struct PipelineCache<'a> {
 impl PipelineCache<'_> {
     async fn get(
         &mut self,
-        digest: &str,
-        environment: &str,
+        of: &Deployment,
         scenario: &str,
     ) -> Result<Option<Arc<Pipeline>>, Status> {
-        let key = (digest.to_owned(), environment.to_owned());
+        let key = (of.artifact.clone(), of.environment.clone());
         if !self.opened.contains_key(&key) {
-            let (artifact, _directory) = self.artifacts.open(digest).await?;
-            let environment = environment.to_owned();
+            let (artifact, _directory) = self.artifacts.open(&of.artifact).await?;
+            let environment = of.environment.clone();
             let read = move || {
                 let pipelines = artifact.plan(&environment);
                 pipelines.map_err(|error| Status::internal(error.to_string()))
@@ -70,34 +68,10 @@ impl PipelineCache<'_> {
         Ok(pipelines.find(|it| it.slug == scenario).cloned())
     }
 
-    /// `None` if its artifact is no longer retained, or was built by another version of Runi.
-    async fn sink(&mut self, of: &SinkVersion) -> Result<Option<SinkNode>, Status> {
-        if self.artifacts.find(&of.artifact)?.is_none() {
-            return Ok(None);
-        }
-
-        let pipeline = self
-            .get(&of.artifact, &of.environment, &of.scenario)
-            .await?;
+    async fn sink(&mut self, dataset: &Dataset) -> Result<Option<SinkNode>, Status> {
+        let pipeline = self.get(&dataset.deployment, &dataset.scenario).await?;
         let mut sinks = pipeline.iter().flat_map(|pipeline| &pipeline.sinks);
-        Ok(sinks.find(|sink| sink.name == of.sink).cloned())
-    }
-}
-
-impl Dataset {
-    fn version(&self) -> SinkVersion {
-        SinkVersion {
-            artifact: self.deployment.artifact.clone(),
-            workspace: self.deployment.workspace.clone(),
-            environment: self.deployment.environment.clone(),
-            scenario: self.scenario.clone(),
-            sink: self.sink.clone(),
-        }
-    }
-
-    fn has_same_writer(&self, other: &Self) -> bool {
-        self.deployment.scenarios.get(&self.scenario)
-            == other.deployment.scenarios.get(&other.scenario)
+        Ok(sinks.find(|sink| sink.name == dataset.sink).cloned())
     }
 }
 
@@ -121,7 +95,12 @@ impl DatasetChange {
                 continue;
             }
 
-            let reasons = self.reasons(&consumer, &mut pipelines).await?;
+            let reasons = match self.successor(consumer.dataset) {
+                Some(new) if !self.after.may_read(&consumer.herd, new) => {
+                    vec!["its read grant is removed".to_owned()]
+                }
+                _ => self.reasons(&consumer, &mut pipelines).await?,
+            };
             for reason in reasons.iter().take(MAX_REASONS - *count) {
                 let found = BrokenConsumer {
                     workspace: shorten(&consumer.deployment.workspace),
@@ -140,7 +119,7 @@ impl DatasetChange {
         Ok(broken)
     }
 
-    /// Adds the inputs that the change breaks or repairs to the transaction that deploys it.
+    /// Adds the consumers that the change breaks to the transaction that deploys it.
     pub(crate) async fn record_broken_inputs(
         &self,
         barn: &Barn,
@@ -149,60 +128,39 @@ impl DatasetChange {
     ) -> Result<Transaction, Status> {
         let opened = BTreeMap::new();
         let mut pipelines = PipelineCache { artifacts, opened };
-        let known = BrokenInput::written_by(barn, &self.desired)?;
 
-        let mut current = BTreeMap::new();
+        let mut changes: BTreeMap<ScenarioId, Vec<String>> = BTreeMap::new();
         for consumer in self.consumers() {
-            if let Some(input) = self.broken_input(&consumer, &known, &mut pipelines).await? {
-                current.insert(input.key().to_string(), input);
+            let old = consumer.dataset;
+            let mut reasons = self.reasons(&consumer, &mut pipelines).await?;
+
+            // A former reader must not learn about new columns.
+            let may_read = match self.successor(old) {
+                Some(new) => self.after.may_read(&consumer.herd, new),
+                None => self.before.may_read(&consumer.herd, old),
+            };
+            if !may_read && !reasons.is_empty() {
+                reasons = vec!["it changed while the read grant was revoked".to_owned()];
+            }
+
+            let reader = consumer.deployment;
+            let id = ScenarioId::new(&reader.workspace, &reader.environment, consumer.scenario);
+            for reason in reasons {
+                let change = format!(
+                    "`{}` of `{}`: {reason}",
+                    old.declared, self.desired.workspace
+                );
+                changes
+                    .entry(id.clone())
+                    .or_default()
+                    .push(shorten(&change));
             }
         }
 
-        for key in known.keys().filter(|key| !current.contains_key(*key)) {
-            transaction = transaction.remove(key.clone());
-        }
-        for (key, input) in &current {
-            if known.get(key) != Some(input) {
-                transaction = transaction.try_put(&input.key(), input)?;
-            }
+        for (scenario, changes) in changes {
+            transaction = broken_inputs::record(barn, transaction, &scenario, changes)?;
         }
         Ok(transaction)
-    }
-
-    /// Compares the new sink with the last one that the consumer could read.
-    async fn broken_input(
-        &self,
-        consumer: &Consumer<'_>,
-        known: &BTreeMap<String, BrokenInput>,
-        pipelines: &mut PipelineCache<'_>,
-    ) -> Result<Option<BrokenInput>, Status> {
-        let old = consumer.dataset;
-        let unbroken = BrokenInput {
-            workspace: consumer.deployment.workspace.clone(),
-            environment: consumer.deployment.environment.clone(),
-            scenario: consumer.scenario.to_owned(),
-            digest: consumer.digest.to_owned(),
-            dataset: old.declared.to_string(),
-            baseline: old.version(),
-            reason: String::new(),
-        };
-        let known = known
-            .get(&unbroken.key().to_string())
-            .filter(|known| known.digest == unbroken.digest);
-
-        let Some(new) = self.successor(old).filter(|new| !new.has_same_writer(old)) else {
-            return Ok(known.cloned());
-        };
-        let input = known.cloned().unwrap_or(unbroken);
-        let regressions = self.regressions(consumer, &input.baseline, new, pipelines);
-        let Some(reasons) = regressions.await? else {
-            return Ok(known.cloned());
-        };
-
-        Ok(reasons.first().map(|reason| BrokenInput {
-            reason: shorten(reason),
-            ..input
-        }))
     }
 
     /// Includes those whose grant was revoked, because it can be restored.
@@ -219,7 +177,6 @@ impl DatasetChange {
                         consumers.push(Consumer {
                             deployment,
                             scenario,
-                            digest: &deployed.digest,
                             herd: herd.clone(),
                             dataset,
                         });
@@ -239,6 +196,7 @@ impl DatasetChange {
             .min_by_key(|it| (it.scenario != old.scenario, it.sink != old.sink))
     }
 
+    /// The guarantees of the dataset that a consumer loses.
     async fn reasons(
         &self,
         consumer: &Consumer<'_>,
@@ -248,40 +206,18 @@ impl DatasetChange {
         let Some(new) = self.successor(old) else {
             return Ok(vec!["it is no longer written".to_owned()]);
         };
-        if !self.after.may_read(&consumer.herd, new) {
-            return Ok(vec!["its read grant is removed".to_owned()]);
-        }
-        if new.has_same_writer(old) {
+        if new.deployment.scenarios.get(&new.scenario)
+            == old.deployment.scenarios.get(&old.scenario)
+        {
             return Ok(Vec::new());
         }
 
-        let baseline = old.version();
-        let regressions = self.regressions(consumer, &baseline, new, pipelines);
-        Ok(regressions.await?.unwrap_or_default())
-    }
-
-    /// What `new` takes away from a consumer of `baseline`. `None` if they cannot be compared.
-    async fn regressions(
-        &self,
-        consumer: &Consumer<'_>,
-        baseline: &SinkVersion,
-        new: &Dataset,
-        pipelines: &mut PipelineCache<'_>,
-    ) -> Result<Option<Vec<String>>, Status> {
-        let (Some(before), Some(after)) = (
-            pipelines.sink(baseline).await?,
-            pipelines.sink(&new.version()).await?,
-        ) else {
-            return Ok(None);
+        let (Some(before), Some(after)) = (pipelines.sink(old).await?, pipelines.sink(new).await?)
+        else {
+            return Ok(Vec::new());
         };
-        let Consumer {
-            deployment,
-            scenario,
-            dataset: old,
-            ..
-        } = consumer;
         let reader = pipelines
-            .get(&deployment.artifact, &deployment.environment, scenario)
+            .get(consumer.deployment, consumer.scenario)
             .await?;
 
         let mut reasons = Vec::new();
@@ -299,6 +235,6 @@ impl DatasetChange {
                 reasons.extend(change.regressions(contract));
             }
         }
-        Ok(Some(reasons))
+        Ok(reasons)
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct DeclaredState {
 pub(crate) struct DeployedScenario {
     pub herd: String,
     /// A hash of the scenario, excluding its schedule and source spans.
-    pub(super) digest: String,
+    digest: String,
     /// The locations that it reads, after the environment's `outputs` setting is applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,

@@ -15,7 +15,7 @@ use super::streams::{self, StreamSupervision};
 use super::{backfill, executors, jobs};
 use crate::auth::herds::find_herds;
 use crate::catalog::budgets::{self, budgets};
-use crate::deploy::broken_inputs::BrokenInputs;
+use crate::deploy::broken_inputs;
 use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
 use crate::deploy::overrides;
@@ -60,7 +60,7 @@ pub(crate) async fn run_round(
     for (run, revision) in queue {
         if let Some(reason) = round.streams.stops.get(&run.id) {
             controller.runs.stop_stream(run, revision, reason).await?;
-        } else if let Some(reason) = round.stop_reason(&run) {
+        } else if let Some(reason) = round.stop_reason(&run)? {
             controller.runs.stop_stream(run, revision, &reason).await?;
         } else if run.state() == State::Running {
             recover_if_lost(controller, run, revision).await?;
@@ -128,7 +128,6 @@ struct SchedulingRound<'c> {
     budgets: BTreeMap<HerdId, Budget>,
     nodes: Arc<[AgentNode]>,
     datasets: Arc<DatasetIndex>,
-    broken_inputs: BrokenInputs,
     holds: ErasureHolds,
     streams: StreamSupervision,
     /// The artifact of each scenario's newest queued run.
@@ -194,7 +193,6 @@ impl<'c> SchedulingRound<'c> {
             budgets,
             nodes: nodes.into(),
             datasets: controller.runs.datasets.index()?,
-            broken_inputs: BrokenInputs::load(barn)?,
             pinned: BTreeMap::new(),
             holds,
             streams,
@@ -256,31 +254,28 @@ impl<'c> SchedulingRound<'c> {
         }
     }
 
-    /// The scenario of a run, if it is a continuous stream. Other runs end soon, and each of their
-    /// starts is checked.
-    fn deployed_stream(&self, run: &Run) -> Option<&DeployedScenario> {
-        run.following.as_ref()?;
-        let id = EnvironmentId::new(&run.workspace, &run.environment);
-        let deployment = self.datasets.sources.deployments.get(&id)?;
-        deployment.scenarios.get(&run.scenario)
-    }
-
-    /// Whether a run is a stream whose read grant was revoked.
+    /// Whether a run is a stream whose read grant was revoked. Other runs end soon, and their agents
+    /// check each start.
     fn has_lost_grant(&self, run: &Run) -> bool {
-        let deployed = self.deployed_stream(run);
-        deployed.is_some_and(|it| self.datasets.lacks_grant(&HerdId::of(run), it))
+        let deployed = || {
+            let id = EnvironmentId::new(&run.workspace, &run.environment);
+            let deployment = self.datasets.sources.deployments.get(&id)?;
+            deployment.scenarios.get(&run.scenario)
+        };
+        run.following.is_some()
+            && deployed().is_some_and(|it| self.datasets.lacks_grant(&HerdId::of(run), it))
     }
 
     /// Why a running stream may no longer read its inputs, if so.
-    fn stop_reason(&self, run: &Run) -> Option<String> {
-        if run.state() != State::Running || !run.cancelled_by.is_empty() {
-            return None;
+    fn stop_reason(&self, run: &Run) -> Result<Option<String>, BarnError> {
+        if run.state() != State::Running || run.following.is_none() || !run.cancelled_by.is_empty()
+        {
+            return Ok(None);
         }
         if self.has_lost_grant(run) {
-            return Some(LOST_GRANT.to_owned());
+            return Ok(Some(LOST_GRANT.to_owned()));
         }
-        self.broken_inputs
-            .rejection(run, self.deployed_stream(run)?)
+        broken_inputs::rejection(&self.controller.barn, run)
     }
 
     fn is_superseded(&self, run: &Run) -> bool {
@@ -322,8 +317,12 @@ impl<'c> SchedulingRound<'c> {
         {
             return Ok(Admission::Blocked(format!("waiting, because {LOST_GRANT}")));
         }
-        if let Some(reason) = self.broken_inputs.rejection(run, deployed) {
-            return Ok(Admission::Fail(reason));
+        if let Some(reason) = broken_inputs::rejection(&self.controller.barn, run)? {
+            // Nothing would repeat the interval of a scheduled run either.
+            return Ok(match run.due {
+                Some(_) => Admission::Blocked(format!("waiting, because {reason}")),
+                None => Admission::Fail(reason),
+            });
         }
         if let Some(reason) = self.holds.reason(run, &self.active) {
             return Ok(Admission::Blocked(reason));

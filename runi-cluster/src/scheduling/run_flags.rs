@@ -36,6 +36,7 @@ pub(crate) struct RunFlags {
     full_refresh: bool,
     adopt: bool,
     accept_gaps: bool,
+    accept_changes: bool,
 }
 
 impl RunFlags {
@@ -51,12 +52,18 @@ impl RunFlags {
             full_refresh: request.full_refresh,
             adopt: request.adopt,
             accept_gaps: request.accept_gaps,
+            accept_changes: request.accept_changes,
         }
     }
 
     /// Whether the runs may delete stored rows, or redefine what they are.
     pub(crate) fn overrides_state(&self) -> bool {
         self.full_refresh || self.adopt
+    }
+
+    /// Whether the request accepts the breaking changes to a scenario's inputs.
+    pub(crate) fn accepts_changes(&self, scenario: &str) -> bool {
+        self.accept_changes && self.named.contains(scenario)
     }
 
     pub(crate) fn check(&self, deployment: &Deployment) -> Result<(), RunFlagsError> {
@@ -161,6 +168,7 @@ impl fmt::Display for RunFlags {
             (self.full_refresh, ", and deleted their rows"),
             (self.adopt, ", and adopted their rows"),
             (self.accept_gaps, ", and accepted gaps"),
+            (self.accept_changes, ", and accepted changed inputs"),
         ];
         phrases
             .into_iter()

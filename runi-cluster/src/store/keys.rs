@@ -9,7 +9,7 @@
 //! | `audit/NUMBER` | an audit record |
 //! | `audit-archived` | the number and the hash of the last archived audit record |
 //! | `blobs/HASH/PART` | an archive chunk |
-//! | `broken/WORKSPACE/ENVIRONMENT/SCENARIO/HASH` | an input that another deployment has changed incompatibly |
+//! | `broken/WORKSPACE/ENVIRONMENT/SCENARIO` | the breaking changes to its inputs that its owners have not accepted |
 //! | `contracts/DATASET/ID` | a version of a dataset's contract |
 //! | `delivered/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the rows of the last successful run |
 //! | `deployments/WORKSPACE/ENVIRONMENT` | the current deployment |

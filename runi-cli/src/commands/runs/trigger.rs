@@ -45,6 +45,9 @@ pub(crate) struct TriggerArgs {
     /// Resume the named scenarios despite lost records or an incompatible checkpoint
     #[arg(long, requires = "scenarios")]
     pub accept_gaps: bool,
+    /// Resume the named scenarios after a breaking change to their inputs
+    #[arg(long, requires = "scenarios")]
+    pub accept_changes: bool,
     /// Wait for runs to finish and streams to catch up
     #[arg(long)]
     pub wait: bool,
@@ -91,6 +94,7 @@ pub(super) fn exec(
         full_refresh: args.full_refresh,
         adopt: args.adopt,
         accept_gaps: args.accept_gaps,
+        accept_changes: args.accept_changes,
     });
     let response = cluster.call(async |client| client.start_runs(request()).await)?;
     report_started(&cluster, &response.runs, args.wait, shell)

@@ -6,6 +6,7 @@ use super::processes::{eventually, signal};
 use super::sandbox::in_sandbox;
 use super::usage::sum;
 use super::{Cluster, SERVER};
+use crate::support::Space;
 use prost_types::Timestamp;
 use serde_json::Value;
 use std::path::Path;
@@ -14,24 +15,30 @@ use std::time::SystemTime;
 const HOUR: i64 = 60 * MINUTE;
 const SERVERS: [&str; 3] = ["one", "two", "three"];
 
+/// `cancels` and `skips`, which have these overlap policies.
+fn hourly_scenarios() -> Space {
+    let space = team(&[("cancels", "memory=500MiB"), ("skips", "memory=500MiB")]);
+    for (name, overlap) in [("cancels", "cancel"), ("skips", "skip")] {
+        let title = format!("Scenario: {name}\n");
+        space.replace(
+            "features/all.dsl",
+            &title,
+            &format!("{title}  @schedule(\"0 * * * *\", overlap={overlap}, late=1m)\n"),
+        );
+    }
+    space.write(
+        "herds/team.herd",
+        "name = \"team\"\n[roles]\nreader = [\"@rita\"]\n",
+    );
+    space
+}
+
 #[test]
 fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
     in_sandbox(
         "each_time_gets_one_run_while_two_servers_believe_that_they_lead",
         || {
-            let space = team(&[("cancels", "memory=500MiB"), ("skips", "memory=500MiB")]);
-            for (name, overlap) in [("cancels", "cancel"), ("skips", "skip")] {
-                let title = format!("Scenario: {name}\n");
-                space.replace(
-                    "features/all.dsl",
-                    &title,
-                    &format!("{title}  @schedule(\"0 * * * *\", overlap={overlap}, late=1m)\n"),
-                );
-            }
-            space.write(
-                "herds/team.herd",
-                "name = \"team\"\n[roles]\nreader = [\"@rita\"]\n",
-            );
+            let space = hourly_scenarios();
             let root = space.root();
             let mut cluster = Cluster::new();
             let Some(clocks) = Clocks::new(cluster.home.path()) else {

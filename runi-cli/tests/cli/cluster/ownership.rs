@@ -570,8 +570,10 @@ fn a_herd_can_be_moved_out_of_a_data_root() {
 
 #[test]
 fn a_table_that_a_move_leaves_behind_does_not_start_empty() {
-    let append = copy("pay", "in/rows.csv", "out/pay.csv")
-        .replace("type=csv, path=\"out", "type=csv, mode=append, path=\"out");
+    let append = copy("pay", "in/rows.csv", "out/pay").replace(
+        "type=csv, path=\"out",
+        "type=delta, mode=append, path=\"out",
+    );
     let ledger = Team::new("ledger", "finance", &[append]);
     let root = ledger.root();
     let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -581,58 +583,62 @@ fn a_table_that_a_move_leaves_behind_does_not_start_empty() {
         let _ = std::fs::remove_dir_all(&target);
         std::fs::rename(old.path().join("finance").join(name), target).unwrap();
     };
-    let table = new.path().join("out/pay.csv");
+    let has_version = |version: u8| {
+        let commit = format!("out/pay/_delta_log/{version:020}.json");
+        new.path().join(commit).exists()
+    };
     let trigger = ["runs", "trigger", "pay", "--wait"];
 
     move_over(".runi");
     let refused = errors(&cluster.run(root, &trigger));
-    assert!(refused.contains("`out/pay.csv` is missing"), "{refused}");
-    assert!(!table.exists());
+    assert!(refused.contains("`out/pay` is missing"), "{refused}");
+    assert!(!has_version(0));
 
     move_over("out");
     cluster.text(root, &trigger);
-    wait_for_file(&table, &format!("{ROWS}3,c\n"));
+    assert!(has_version(1));
 
     std::fs::remove_dir_all(new.path().join("out")).unwrap();
     assert!(!cluster.run(root, &trigger).status.success());
     cluster.text(root, &[&trigger[..], &["--adopt"]].concat());
-    wait_for_file(&table, "id,note\n3,c\n");
+    assert!(has_version(0));
 }
 
 #[test]
-fn a_broken_consumer_fails_until_one_side_resolves_the_change() {
+fn a_broken_consumer_does_not_run_until_it_accepts_the_changes() {
     let teams = TwoTeams::isolated();
     let (cluster, ledger, site) = (&teams.cluster, &teams.ledger, &teams.site);
-    let contract = "contracts/row.contract";
     let release = |old: &str, new: &str| {
-        ledger.space.replace(contract, old, new);
+        ledger.space.replace("contracts/row.contract", old, new);
         ledger.expect(cluster, &["apply", "--allow-breaking", "--wait"], 0, "");
     };
-    let trigger = ["runs", "trigger", "visits", "--wait"];
+    let trigger = ["runs", "trigger", "report", "--wait"];
+    let report = teams.path("web/out/report.csv");
 
     release("@required", "@required @unit(s)");
     teams.grant("web = [\"out\"]");
+    site.write(&[follow("report", "in/rows.csv", "out/report.csv")]);
     site.relocate(&[("sources.rows", &teams.path("finance/out/pay.csv"))]);
-    site.expect(cluster, &["apply", "--wait"], 0, "");
+    site.expect(cluster, &["apply", "--remove", "--wait"], 0, "");
 
-    // A later release is compared with the last one that the consumer could read.
+    let rows = "id,note\n7000,x\n";
+    put(Path::new(&teams.path("finance/in/rows.csv")), rows);
     release("@unit(s)", "@unit(ms)");
-    site.expect(cluster, &trigger, 1, "now in ms");
-    release("@required", "@required @range(min=0)");
-    site.expect(cluster, &trigger, 1, "now in ms");
-    release("@unit(ms)", "@unit(s)");
-    site.expect(cluster, &trigger, 0, "");
+    cluster.wait_for(site.root(), &["runs", "ps"], |it| it.contains("now in ms"));
 
-    release("@unit(s)", "@unit(ms)");
-    site.expect(cluster, &trigger, 1, "visits --adopt --env prod");
-    site.expect(cluster, &[&trigger[..], &["--adopt"]].concat(), 0, "");
-    site.expect(cluster, &trigger, 0, "");
-
+    // Neither a rollback, nor a new version of the consumer, nor another flag ends it.
     release("@unit(ms)", "@unit(s)");
-    site.expect(cluster, &trigger, 1, "now in s");
     site.space
-        .replace(contract, "@required", "@required @unit(s)");
-    site.expect(cluster, &["apply", "--wait"], 0, "");
+        .replace("contracts/row.contract", "string", "string @length(max=9)");
+    site.expect(cluster, &["apply", "--wait"], 1, "now in ms");
+    let adopt = [&trigger[..], &["--adopt"]].concat();
+    site.expect(cluster, &adopt, 1, "report --accept-changes --env prod");
+    assert_eq!(std::fs::read_to_string(&report).unwrap(), ROWS);
+
+    let accept = [&trigger[..], &["--accept-changes"]].concat();
+    site.expect(cluster, &accept, 0, "");
+    wait_for_file(Path::new(&report), rows);
+    site.expect(cluster, &trigger, 0, "");
 }
 
 #[test]

@@ -271,8 +271,11 @@ pub(super) async fn start_runs(
     }
 
     let mut transaction = Transaction::default().require(&deployed, revision);
-    for run in runs.iter().filter(|run| run.adopt) {
-        transaction = broken_inputs::accept(&cluster.barn, transaction, run)?;
+    for run in runs
+        .iter()
+        .filter(|run| flags.accepts_changes(&run.scenario))
+    {
+        transaction = broken_inputs::accept(transaction, run);
     }
     let transaction = audit_start(transaction, &deployment, &runs, &during, &caller)?;
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {

@@ -10,7 +10,7 @@ use crate::store::keys::HerdId;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
 use runi_model::name::slug;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// Authorizes a change, and makes it.
 async fn change(
@@ -24,11 +24,16 @@ async fn change(
     let auth = &cluster.auth;
     auth.require(caller, Permission::WriteSecrets, herd).await?;
 
-    cluster.barn.catch_up().await?;
+    // A write is conditional on what it has read, so only a rejection needs a read barrier.
     let secrets = &cluster.secrets;
-    secrets
-        .change(herd, name, change, force, &caller.name)
-        .await
+    let attempt = || secrets.change(herd, name, change, force, &caller.name);
+    match attempt().await {
+        Err(error) if matches!(error.code(), Code::NotFound | Code::FailedPrecondition) => {
+            cluster.barn.catch_up().await?;
+            attempt().await
+        }
+        result => result,
+    }
 }
 
 pub(super) async fn set_secret(
