@@ -11,7 +11,7 @@ use crate::check::expr::{RowInput, type_expr};
 use crate::check::query::{plan_query, type_query, type_verified_query};
 use crate::error::QueryError;
 use crate::execution::evaluate::{self, CompiledExpr, EvaluationContext};
-use crate::functions::registry::FunctionCatalog;
+use crate::functions::registry::{FunctionCatalog, FunctionScope};
 use crate::messages::cannot_plan;
 use crate::parser::nesting::with_stack;
 use crate::parser::text::SqlText;
@@ -74,20 +74,9 @@ impl DataFusionEngine {
     /// The names of all callable functions, each with a usage example if one is documented.
     #[must_use]
     pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
-        let FunctionCatalog {
-            scalar,
-            higher_order,
-            aggregate,
-            window,
-            ..
-        } = &self.functions;
-        let names = scalar
-            .keys()
-            .chain(higher_order.keys())
-            .chain(aggregate.keys())
-            .chain(window.keys());
+        let names = self.functions.names(FunctionScope::Query).into_iter();
         names
-            .map(|name| (name.clone(), self.functions.usage(name)))
+            .map(|name| (name.to_owned(), self.functions.usage(name)))
             .collect()
     }
 

@@ -25,7 +25,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `parser` | Parses SQL, binds parameters, and normalizes syntax that DataFusion misreads |
+//! | `parser` | Parses SQL, binds parameters, resolves names, and expands macros and syntax that DataFusion lacks |
 //! | `check` | Checks types and reports errors with their spans |
 //! | `analysis` | Derives nullability, fallibility, lineage, outlines and canonical forms |
 //! | `rewrite` | Corrects logical plans that DataFusion would reject or evaluate incorrectly |

@@ -2,14 +2,16 @@
 //! and the given views. There are no catalogs, so SQL cannot read files.
 
 use crate::engine::DataFusionEngine;
+use crate::execution::views::UnboundView;
 use crate::functions::registry::FunctionCatalog;
 use crate::rewrite::guarded_joins::logical_rules;
 use chrono::{DateTime, Utc};
-use datafusion::arrow::datatypes::DataType as ArrowType;
+use datafusion::arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DataFusionError, Result, TableReference};
+use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::registry::{FunctionRegistry, MemoryFunctionRegistry};
@@ -61,6 +63,10 @@ impl ContextProvider for SqlContext<'_> {
         Err(DataFusionError::External(Box::new(UnknownView(
             name.to_string(),
         ))))
+    }
+
+    fn create_cte_work_table(&self, _: &str, schema: SchemaRef) -> Result<Arc<dyn TableSource>> {
+        Ok(provider_as_source(Arc::new(UnboundView(schema))))
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {

@@ -27,6 +27,14 @@ pub(crate) fn literal(
     Ok(format!("cast({sql} as {})", dialect.type_name(ty)?))
 }
 
+/// `rint` of a float. `round` is the function that rounds a half away from zero.
+pub(crate) fn round_half_to_even(value: &str, round: &str) -> String {
+    format!(
+        "(case when abs({value} - trunc({value})) = 0.5 then 2 * {round}({value} / 2) else \
+         {round}({value}) end)"
+    )
+}
+
 /// Converts a value as Runi does.
 pub(crate) fn cast(
     dialect: &dyn ScriptDialect,

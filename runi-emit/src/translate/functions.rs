@@ -1,5 +1,6 @@
 //! The functions, aggregates and window functions that can be translated.
 
+use super::casts::round_half_to_even;
 use super::{
     PERIODS, TranslationScope, cast, constant, is_float, is_nested, is_time, pattern, scale, times,
 };
@@ -79,6 +80,7 @@ impl TranslationScope<'_> {
             ("abs" | "ceil" | "floor" | "trunc", [_]) if ty.is_numeric() => {
                 self.typed(&plain(name)?, ty)?
             }
+            ("rint", [value]) => round_half_to_even(&self.scalar(value)?, "runi_sql.round"),
             ("round", [value, places @ ..]) => {
                 let places = places
                     .first()

@@ -68,10 +68,10 @@ pub(super) fn format_time(time: &str, format: &str) -> EmitResult<String> {
 /// Formats a timestamp as ISO 8601, with 0, 3 or 6 fractional digits.
 pub(super) fn timestamp_text(time: &str, has_zone: bool) -> EmitResult<String> {
     let fraction = padded(&format!("{} % 1000000", part(time, "microseconds")), 6);
-    let zone = if has_zone { " || 'Z'" } else { "" };
+    let zone = if has_zone { " || '+00'" } else { "" };
     Ok(format!(
-        r"({} || regexp_replace('.' || {fraction}, '\.000000$|000$', ''){zone})",
-        format_time(time, "%FT%T")?
+        r"({} || regexp_replace('.' || {fraction}, '\.?0+$', ''){zone})",
+        format_time(time, "%F %T")?
     ))
 }
 

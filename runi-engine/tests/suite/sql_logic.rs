@@ -72,6 +72,15 @@ fn documented_differences() {
     }
 }
 
+#[test]
+fn an_endless_recursion_fails() {
+    let script = "query error (?s)E0806.*10000 iterations\n\
+                  with recursive r(i) as (select 1 union all select i from r) select i from r\n";
+    if let Err(error) = runner(None).run_script(script) {
+        panic!("{error}");
+    }
+}
+
 /// Converts a table row `| expression | Runi | DuckDB | PostgreSQL | reason |`.
 fn documented_record(line: &str) -> Option<String> {
     let line = line.strip_prefix("| `")?.replace("\\|", "\u{1f}");

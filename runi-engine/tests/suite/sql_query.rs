@@ -318,7 +318,7 @@ fn only_selects_are_allowed() {
         "copy trades to 'x.csv'",
         "create table x as select 1",
         "select id into x from trades",
-        "select * from generate_series(1, 10)",
+        "select * from read_csv('x.csv')",
         "with x as (delete from trades) select 1",
         "select 1; select 2",
         "explain select 1",
@@ -624,7 +624,7 @@ fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
             "write `limit n` at the end of the `select`",
         ),
         (
-            "select id from trades fetch first 3 rows only",
+            "select id from trades fetch first 3 rows with ties",
             "write `limit n` at the end of the `select`",
         ),
         (
@@ -633,7 +633,7 @@ fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
         ),
         (
             "select quantity#2 as x from trades",
-            "write `(a | b) - (a & b)` for an exclusive or, and a blank before the `#` of a comment",
+            "write `xor(a, b)` for an exclusive or, and a blank before the `#` of a comment",
         ),
         (
             "select id from {{ ref('trades') }}",
@@ -723,7 +723,7 @@ fn a_name_that_a_subquery_has_twice_is_ambiguous() {
 fn casts_of_literals_are_checked() {
     for (cast, written, ty) in [
         ("1e30 as int64", "1e30", DataType::Int64),
-        ("300.5 as int8", "300.5", DataType::Int8),
+        ("300.5 as tinyint", "300.5", DataType::Int8),
     ] {
         let found = errors(&format!("select cast({cast}) as x from trades"));
         assert_eq!(
@@ -746,7 +746,7 @@ fn messages_contain_sql() {
         ),
         (
             "date '2024-01-01' + interval '99999999 years 2 days'",
-            "cast('2024-01-01' as date) + interval '99999999 years 2 days'",
+            "cast(cast('2024-01-01' as date) as timestamp) + interval '99999999 years 2 days'",
         ),
         (
             "case when 1 / 0 = 1 then interval '90 minutes' end",
@@ -797,5 +797,106 @@ fn columns_of_all_types_can_be_required() {
             &SqlBindings::new(),
         );
         assert!(typed.is_ok_and(|typed| typed.columns.len() == 1), "{ty}");
+    }
+}
+
+#[test]
+fn rewritten_syntax_has_exact_lineage() {
+    assert_eq!(
+        lineage("select ID, upper(Email) as Mail, len(mail) as size from TRADES"),
+        [
+            "id string <- i:trades.id",
+            "Mail string? <- t:trades.email",
+            "size int32? <- t:trades.email"
+        ]
+    );
+
+    let pivot = "select * from (select id, symbol, quantity from trades) \
+                 pivot (max(quantity) for symbol in ('A'))";
+    let sources = |column: &String| column.contains("trades.quantity") && !column.contains("email");
+    assert!(sources(&lineage(pivot)[1]));
+    assert!(lineage(pivot)[1].contains("trades.symbol"));
+
+    let asof = "select t.id from trades t asof join instruments i on t.quantity >= i.lot";
+    assert_eq!(rows(asof), "instruments.lot trades.quantity");
+}
+
+#[test]
+fn lineage_follows_a_value_through_all_iterations() {
+    // The email takes two iterations to reach `a`, and it decides which rows there are.
+    let sql = "with recursive r(a, b, c, n) as ( \
+                 select id, symbol, email, quantity from trades \
+                 union all select b, c, c, n + 1 from r where a <> 'x') \
+               select a, n from r";
+    assert_eq!(
+        lineage(sql),
+        [
+            "a string? <- i:trades.email i:trades.id i:trades.symbol",
+            "n int64? <- i:trades.quantity"
+        ]
+    );
+    assert_eq!(rows(sql), "trades.email trades.id trades.symbol");
+    assert_eq!(typed(sql).views, ["trades"]);
+}
+
+#[test]
+fn a_condition_in_a_recursion_reveals_the_copies_of_its_column() {
+    let sql = "with recursive r(i, a, b) as (select 0, symbol, symbol from instruments \
+               union all select 1, '', b from r join trades on a = email where i = 0) \
+               select b from r";
+    let equal = &typed(sql).columns[0].equals;
+    assert!(equal.iter().any(|it| it.column == "email"), "{equal:?}");
+}
+
+#[test]
+fn rewrites_reject_what_they_would_change() {
+    let aliases: String = (0..40)
+        .map(|at| format!(", a{at} + a{at} as a{}", at + 1))
+        .collect();
+    let doubling = format!("select quantity as a0{aliases} from trades");
+    let nested = format!(
+        "select {}quantity{} as x from trades",
+        "xor(".repeat(20),
+        ", 1)".repeat(20)
+    );
+
+    for (sql, message) in [
+        (doubling.as_str(), "too large"),
+        (nested.as_str(), "too large"),
+        (
+            "select abs(quantity) filter (where true) as a from trades",
+            "not an aggregate",
+        ),
+        (
+            "select cast(array[price] as int[]) as a from trades",
+            "list of fractions",
+        ),
+        (
+            "select 1 as a union all by name select 2 as A",
+            "differently",
+        ),
+        ("select random() as r, r as s from trades", "random value"),
+        ("select div(random(), 2) as r from trades", "random value"),
+        ("select mod(quantity) as m from trades", "cannot be called"),
+        (
+            "select quantile_disc(quantity, 2) as q from trades",
+            "from 0 to 1",
+        ),
+        (
+            "select t.id from trades t asof join instruments i on t.symbol = i.symbol",
+            "one inequality",
+        ),
+        (
+            "with recursive r(i) as (select 1 union all select i from r limit 3) select i from r",
+            "without `with`, `order by` or `limit`",
+        ),
+        (
+            "select (with recursive r(i) as (select quantity union all select i - 1 from r \
+             where i > 0) select count(*) from r) as n from trades",
+            "outer query",
+        ),
+    ] {
+        let errors = errors(sql);
+        assert!(errors[0].message.contains(message), "{sql}: {errors:?}");
     }
 }

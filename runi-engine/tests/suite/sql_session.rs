@@ -332,10 +332,10 @@ async fn size_limits_do_not_change_ordinary_results() {
 }
 
 #[tokio::test]
-async fn the_average_of_a_decimal_has_four_more_digits() {
+async fn the_average_of_a_decimal_has_sixteen_fractional_digits() {
     // DuckDB also returns this float for decimals.
     for (value, average) in [
-        ("decimal(10, 2)", "0.016666"),
+        ("decimal(10, 2)", "0.0166666666666666"),
         ("double", "0.016666666666666666"),
     ] {
         let sql = format!(
@@ -355,7 +355,7 @@ async fn the_average_of_a_decimal_has_four_more_digits() {
     let negative =
         "select avg(cast(-v as decimal(10, 2))) as a from (values (0.01), (0.02), (0.02)) as x(v)";
     let rows = run(negative).await.unwrap();
-    assert_eq!(rows[0].column(0).data_type(), &DataType::Decimal128(14, 6));
+    assert_eq!(rows[0].column(0).data_type(), &DataType::Decimal128(24, 16));
     assert!(
         arrow::util::pretty::pretty_format_batches(&rows)
             .unwrap()

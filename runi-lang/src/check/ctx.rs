@@ -10,7 +10,8 @@ use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
 use runi_model::schema::Schema;
 use runi_model::sql::{
-    ImpossibleComparison, SqlBindings, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery,
+    ImpossibleComparison, IntegerDivision, SqlBindings, SqlEngine, SqlError, SqlErrorKind,
+    TypedExpr, TypedQuery,
 };
 use runi_model::types::DataType;
 use std::cell::{Cell, RefCell};
@@ -209,6 +210,7 @@ impl<'a> CheckContext<'a> {
             .inspect_err(|errors| self.sql_errors(sql, errors, &|_| false))
             .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);
+        self.integer_divisions(sql, &typed.integer_divisions);
         super::interval::check_zones(self, sql, input.columns.iter(), bindings);
         Some(typed)
     }
@@ -250,6 +252,7 @@ impl<'a> CheckContext<'a> {
             .inspect_err(|errors| self.sql_errors(sql, errors, is_later_step))
             .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);
+        self.integer_divisions(sql, &typed.integer_divisions);
         super::interval::check_zones(
             self,
             sql,
@@ -270,6 +273,13 @@ impl<'a> CheckContext<'a> {
                 &comparison.text,
                 &comparison.values,
             ));
+        }
+    }
+
+    fn integer_divisions(&self, sql: &SpannedSql, found: &[IntegerDivision]) {
+        for division in found {
+            let span = self.span(range_in_file(sql, division.range.as_ref()));
+            self.emit(types::integer_division(span, &division.sql));
         }
     }
 

@@ -167,9 +167,10 @@ pub(crate) fn check_zones<'c>(
                 "<" | "<=" | ">" | ">=" | "between",
                 bound @ ("$start" | "$end"),
             ]
-            | [bound @ ("$start" | "$end"), "<" | "<=" | ">" | ">=", column] => {
-                (column.trim_matches('"') == name).then_some(bound)
-            }
+            | [bound @ ("$start" | "$end"), "<" | "<=" | ">" | ">=", column] => column
+                .trim_matches('"')
+                .eq_ignore_ascii_case(name)
+                .then_some(bound),
             _ => None,
         })?;
         Some(local_day(ctx.span(sql.range), name, zone, bound))

@@ -64,8 +64,12 @@ fn add_unused_views(
             _ => None,
         });
         let name = passed.unwrap_or(&table);
-        if !read.contains(name) && views.iter().any(|(view, _)| view == name) {
-            read.push(name.clone());
+        let exact = views.iter().find(|(view, _)| view == name);
+        let folded = || views.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
+        if let Some((view, _)) = exact.or_else(folded)
+            && !read.contains(view)
+        {
+            read.push(view.clone());
         }
     }
 }

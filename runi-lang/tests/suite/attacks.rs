@@ -840,7 +840,7 @@ fn outputs_of_a_reader_show_nothing_about_computed_columns() {
             "contract=Same) as m\n  @step(name=K)\n    @do select id, g is null as x from m\n  @sink(type=json, path=\"b.jsonl\")\n"
                 .to_owned(),
         ),
-        ("salary / 100", "true", json, format!("contract=Once) as m\n{keep}")),
+        ("salary // 100", "true", json, format!("contract=Once) as m\n{keep}")),
         ("salary", "salary > 500", json, format!("contract=Limited) as m\n{all}  @sink(type=json, path=\"bad.jsonl\", on=invalid)\n")),
         (
             "salary",

@@ -354,6 +354,15 @@ const ACTIONS: &[(&str, &[Expected])] = &[
     ("select id from c t where t.side = 'bye'", &[("W0214", "'bye'", "`bye`")]),
     ("with x as (select side as way from c) select case way when 'by' then 1 end as n from x", &[("W0214", "'by'", "`way` is never `by`")]),
     ("select id from c where upper(side) = 'BUY'", &[]),
+    ("x = id / 2", &[("W0215", "/", "`id / 2` divides integers")]),
+    ("select cast(sum(id) / count(*) as double) as x from c", &[("W0215", "/", "divides integers")]),
+    ("x = id // 2 + div(id, 3) + id / 2.0 + price / id + extract(century from day)", &[]),
+    ("x = date_diff('fortnight', day, day)", &[("E0204", "date_diff", "the unit is not")]),
+    ("x = regexp_extract(name, '(a)', 2)", &[("E0204", "regexp_extract", "no group")]),
+    ("x = regexp_extract(name, '(')", &[("E0204", "regexp_extract", "not a valid regular")]),
+    ("x = to_char(day, 'YYYY-WW')", &[("E0204", "to_char", "pattern `W`")]),
+    ("select year(day) over () as x from c", &[("E0204", "year", "not an aggregate")]),
+    ("select Ab from (select id as ab, id as \"AB\" from c)", &[("E0102", "Ab", "`Ab`")]),
 ];
 
 #[test]
@@ -374,7 +383,9 @@ fn errors_in_sql_have_the_right_span() {
         let found: Vec<_> = report
             .diagnostics
             .iter()
-            .filter(|problem| problem.is_error() || problem.code == "W0214")
+            .filter(|problem| {
+                problem.is_error() || problem.code == "W0214" || problem.code == "W0215"
+            })
             .collect();
         assert!(
             found.iter().all(|problem| problem.help.is_some()),

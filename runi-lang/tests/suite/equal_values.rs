@@ -92,7 +92,7 @@ fn values_that_differ_select_nothing() {
         "name <> word",
         "salary > amount",
         "salary - amount > 100",
-        "round(salary / amount, 2) > 0.5",
+        "round(salary // amount, 2) > 0.5",
         "lower(concat(name, ' ', word)) like '%x%'",
         "born >= date '2000-01-01' and born < date '2001-01-01'",
         "born <= day and born > day - interval '1 month'",

@@ -32,6 +32,8 @@ codes! {
     COLUMN_CONFLICT = "E0213", "column-conflict", Error;
     /// A comparison that is never true, such as with a string that is not a value of the enum.
     IMPOSSIBLE_COMPARISON = "W0214", "impossible-comparison", Warning;
+    /// `/` between integers, which drops the fraction.
+    INTEGER_DIVISION = "W0215", "integer-division", Warning;
 }
 
 /// Builds [`SQL_SYNTAX`]. `message` comes from the engine's parser.
@@ -231,6 +233,18 @@ pub fn column_conflict(span: DiagnosticSpan, column: &str) -> Diagnostic {
     )
     .with_label("this name is already taken")
     .with_help("choose another name, or drop the existing column first")
+}
+
+/// Builds [`INTEGER_DIVISION`]. `sql` is the division.
+#[must_use]
+pub fn integer_division(span: DiagnosticSpan, sql: &str) -> Diagnostic {
+    let message = format!("`{sql}` divides integers, so it drops the fraction");
+    Diagnostic::new(&INTEGER_DIVISION, span, message)
+        .with_label("`7 / 2` is 3")
+        .with_help(
+            "for a fraction, cast before the division: `cast(a as double) / b`; for a whole \
+             number, write `a // b`",
+        )
 }
 
 /// Builds [`IMPOSSIBLE_COMPARISON`]. `values` are those of the enum; when empty, `column` is

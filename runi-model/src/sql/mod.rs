@@ -105,6 +105,7 @@ pub struct TypedExpr {
     pub functions: Vec<String>,
     /// Comparisons of enum columns with strings that are not among their values.
     pub impossible_comparisons: Vec<ImpossibleComparison>,
+    pub integer_divisions: Vec<IntegerDivision>,
 }
 
 /// A comparison of an enum column with a string that is not among its values.
@@ -114,6 +115,14 @@ pub struct ImpossibleComparison {
     pub text: String,
     /// The values of the enum.
     pub values: Vec<String>,
+    /// The byte range in the SQL; `None` means all of it.
+    pub range: Option<Range<usize>>,
+}
+
+/// A division of two integers with `/`, which drops the fraction. `//` and `div` do not count.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct IntegerDivision {
+    pub sql: String,
     /// The byte range in the SQL; `None` means all of it.
     pub range: Option<Range<usize>>,
 }
@@ -161,6 +170,7 @@ pub struct TypedQuery {
     pub reads_clock: bool,
     /// Comparisons of enum columns with strings that are not among their values.
     pub impossible_comparisons: Vec<ImpossibleComparison>,
+    pub integer_divisions: Vec<IntegerDivision>,
 }
 
 /// The kind of an SQL error. The compiler maps each to a code.

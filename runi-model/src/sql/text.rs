@@ -31,6 +31,11 @@ pub fn readable_name(name: &str) -> String {
 #[must_use]
 pub fn readable_cast(column: &str, ty: &DataType) -> Option<String> {
     let column = readable_name(column);
+    // In SQL, `int8` has eight bytes.
+    if *ty == DataType::Int8 {
+        return Some(format!("cast({column} as tinyint)"));
+    }
+
     let has_name = ty.is_numeric()
         || matches!(
             ty,

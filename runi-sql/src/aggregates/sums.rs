@@ -7,6 +7,7 @@
 
 use super::interval_sum::IntervalSum;
 use crate::forward::forward;
+use crate::rewrite::decimals::QUOTIENT_SCALE;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{
@@ -176,8 +177,20 @@ impl AggregateUDFImpl for ExactSum {
         fn aliases(&self) -> &[String];
         fn signature(&self) -> &Signature;
         fn documentation(&self) -> Option<&Documentation>;
-        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
         fn order_sensitivity(&self) -> AggregateOrderSensitivity;
+    }
+
+    /// The average of decimals has the digits of a quotient.
+    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
+        Ok(match self.inner.return_type(args)? {
+            ArrowType::Decimal128(precision, scale)
+                if self.inner.name() == "avg" && scale < QUOTIENT_SCALE =>
+            {
+                let precision = precision.saturating_add_signed(QUOTIENT_SCALE - scale);
+                ArrowType::Decimal128(precision.min(38), QUOTIENT_SCALE)
+            }
+            other => other,
+        })
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {

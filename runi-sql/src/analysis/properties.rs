@@ -3,6 +3,7 @@
 
 use super::failures::can_fail;
 use crate::check::display::display;
+use crate::functions::library::macros::alias_target;
 use crate::functions::registry::{FunctionCatalog, reads_clock};
 use crate::parser::dialect::RuniDialect;
 use datafusion::common::DFSchema;
@@ -22,7 +23,7 @@ pub(crate) fn calls_random_function(sql: &str, functions: &FunctionCatalog) -> b
 }
 
 fn is_random(name: &str, functions: &FunctionCatalog) -> bool {
-    let function = functions.scalar.get(name);
+    let function = functions.scalar.get(alias_target(name).unwrap_or(name));
     function.is_some_and(|function| function.signature().volatility == Volatility::Volatile)
 }
 

@@ -23,11 +23,17 @@ use std::sync::Arc;
 
 /// Functions that accept all values of their other arguments, so that only a constant argument can
 /// make them fail in every row.
-const WITH_OPTIONS: [&str; 6] = [
+const WITH_OPTIONS: [&str; 12] = [
     "date_bin",
+    "date_diff",
     "date_part",
+    "date_sub",
     "digest",
     "encode",
+    "regexp_extract",
+    "regexp_extract_all",
+    "regexp_split_to_array",
+    "regexp_substr",
     "split_part",
     "to_char",
 ];

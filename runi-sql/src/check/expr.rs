@@ -2,6 +2,7 @@
 
 use super::constants::find_failing_constants;
 use super::diagnose::{type_help, type_message};
+use super::display::display;
 use crate::analysis::lineage::{PlanColumn, PlanLineage, null_with};
 use crate::analysis::nulls::{ColumnSet, NullabilityScope};
 use crate::analysis::properties::ExprProperties;
@@ -14,8 +15,9 @@ use crate::parser::text::SqlText;
 use crate::planner::SqlContext;
 use crate::rewrite::coercion::coerce_expr;
 use crate::rewrite::literals::{
-    find_impossible_comparisons, find_invalid_casts, fold_literals, invalid_interval,
+    find_impossible_comparisons, find_invalid_casts, invalid_interval, settle_casts,
 };
+use crate::rewrite::operators::find_truncating_divisions;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
@@ -24,9 +26,10 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use datafusion::sql::planner::PlannerContext;
 use datafusion::sql::sqlparser::ast::{self, Spanned, Visit, Visitor};
+use datafusion::sql::sqlparser::tokenizer::Token;
 use runi_io::types::{from_arrow, to_typed_schema, type_name};
 use runi_model::schema::Schema;
-use runi_model::sql::{Dependence, Influence, SqlError, SqlErrorKind, TypedExpr};
+use runi_model::sql::{Dependence, Influence, IntegerDivision, SqlError, SqlErrorKind, TypedExpr};
 use runi_model::types::DataType;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -101,10 +104,13 @@ pub(crate) fn type_expr(
 
     // The planner consumes the tree. Parsing again in the rare cases below is cheaper than a copy.
     let is_cast = is_cast(&ast);
-    match plan_expr(engine, ast, &input.schema)
-        .and_then(|expr| Ok((expr.get_type(&input.schema)?, expr)))
-    {
-        Ok((ty, expr)) => {
+    let planned = plan_uncoerced_expr(engine, ast, &input.schema).and_then(|expr| {
+        let divisions = truncating_divisions(&expr, &input.schema, text);
+        let expr = coerce_types(expr, &input.schema)?;
+        Ok((expr.get_type(&input.schema)?, expr, divisions))
+    });
+    match planned {
+        Ok((ty, expr, integer_divisions)) => {
             let typed = describe(&expr, &ty, input, text, &engine.options)?;
             if has_constant_call(&expr) {
                 let compiled = compile(
@@ -118,7 +124,11 @@ pub(crate) fn type_expr(
                 compiled.map_err(|error| vec![never_evaluates(error)])?;
             }
 
-            Ok(TypedExpr { is_cast, ..typed })
+            Ok(TypedExpr {
+                is_cast,
+                integer_divisions,
+                ..typed
+            })
         }
         Err(error) => {
             let errors = diagnose(engine, &text.parse_expr()?, &error, text, input);
@@ -130,6 +140,20 @@ pub(crate) fn type_expr(
             }
         }
     }
+}
+
+/// The divisions that drop a fraction without saying so. The types must not be coerced yet.
+pub(super) fn truncating_divisions(
+    expr: &Expr,
+    schema: &DFSchema,
+    text: &SqlText<'_>,
+) -> Vec<IntegerDivision> {
+    let describe = |division| IntegerDivision {
+        sql: display(division),
+        range: text.find_only(&Token::Div),
+    };
+    let divisions = find_truncating_divisions(expr, schema).into_iter();
+    divisions.map(describe).collect()
 }
 
 fn is_cast(ast: &ast::Expr) -> bool {
@@ -185,8 +209,12 @@ pub(crate) fn plan_expr(
     ast: ast::Expr,
     schema: &DFSchema,
 ) -> Result<Expr> {
-    let expr = plan_uncoerced_expr(engine, ast, schema)?;
-    Ok(fold_literals(expr.rewrite(&mut TypeCoercionRewriter::new(schema))?.data)?.data)
+    coerce_types(plan_uncoerced_expr(engine, ast, schema)?, schema)
+}
+
+fn coerce_types(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let coerced = expr.rewrite(&mut TypeCoercionRewriter::new(schema))?.data;
+    Ok(settle_casts(coerced, schema)?.data)
 }
 
 /// Plans an expression with Runi's own rules for operands, but without DataFusion's type coercion.
@@ -220,6 +248,7 @@ fn unknown_expr() -> TypedExpr {
         reads_clock: false,
         functions: Vec::new(),
         impossible_comparisons: Vec::new(),
+        integer_divisions: Vec::new(),
     }
 }
 
@@ -296,6 +325,7 @@ fn describe(
         reads_clock: properties.reads_clock,
         functions: properties.functions.into_iter().collect(),
         impossible_comparisons,
+        integer_divisions: Vec::new(),
     })
 }
 

@@ -2,11 +2,13 @@
 
 use super::constants::find_failing_constants;
 use super::diagnose::diagnose_query;
+use super::expr::truncating_divisions;
 use super::expr::unknown_function;
 use super::misuse::{misused_calls, misused_limits};
 use super::trial::trial_run;
 use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
+use crate::execution::recursion::{plan_recursions, reject_correlated_recursion};
 use crate::functions::registry::{FunctionCatalog, FunctionScope, UNNEST};
 use crate::messages::{
     CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, duplicate_column,
@@ -17,6 +19,7 @@ use crate::parser::corrections::written_name;
 use crate::parser::nesting::reject_deep_query;
 use crate::parser::outer_columns::with_outer_columns;
 use crate::parser::repeated_names::{remove_repeated_groups, without_number};
+use crate::parser::resolve::Relation;
 use crate::parser::sort_keys::with_selected_sort_keys;
 use crate::parser::text::SqlText;
 use crate::planner::{PlannerView, SqlContext, optimize, visit_expressions};
@@ -24,23 +27,25 @@ use crate::rewrite::coercion::coerce_plan;
 use crate::rewrite::correlated::{rewrite_subqueries, with_nullable_subqueries};
 use crate::rewrite::lifted::lift_subqueries;
 use crate::rewrite::literals::{
-    find_impossible_comparisons, find_invalid_casts, fold_plan_literals, invalid_interval,
+    find_impossible_comparisons, find_invalid_casts, invalid_interval, settle_plan_casts,
 };
 use crate::rewrite::memberships::unsupported_membership;
 use crate::rewrite::outer_types::with_final_outer_types;
 use crate::rewrite::set_operations::number_copies;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
-use datafusion::logical_expr::{Expr, FetchType, InvariantLevel, LogicalPlan, SkipType};
+use datafusion::logical_expr::{
+    Expr, FetchType, InvariantLevel, LogicalPlan, Projection, SkipType, Union, cast,
+};
 use datafusion::optimizer::Analyzer;
 use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit, Visitor};
 use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_io::types::from_arrow;
 use runi_model::sql::{
-    ImpossibleComparison, Influence, LineageCertainty, SqlError, SqlErrorKind, TypedColumn,
-    TypedQuery,
+    ImpossibleComparison, Influence, IntegerDivision, LineageCertainty, SqlError, SqlErrorKind,
+    TypedColumn, TypedQuery,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -64,12 +69,14 @@ pub(crate) fn type_verified_query(
         columns: &[],
         views: &[],
     };
-    let plan = coerce_types(engine, plan_query(engine, text, views)?)
-        .map_err(|error| convert(&error, text, known))?;
+    let plan = plan_query(engine, text, views)?;
+    let integer_divisions = find_integer_divisions(&plan, text);
+    let plan = coerce_types(engine, plan).map_err(|error| convert(&error, text, known))?;
 
     let impossible_comparisons = check_literals(&plan, text, &engine.options)?;
     Ok(TypedQuery {
         impossible_comparisons,
+        integer_divisions,
         ..describe(&plan, text)?
     })
 }
@@ -85,14 +92,39 @@ fn type_plan(
         columns: &[],
         views: &names,
     };
+    let integer_divisions = find_integer_divisions(&plan, text);
     let plan = coerce_types(engine, plan).map_err(|error| convert(&error, text, known))?;
     let impossible_comparisons = check_literals(&plan, text, &engine.options)?;
     let typed = describe(&plan, text)?;
     reject_unplannable(plan, text, known, &engine.functions)?;
     Ok(TypedQuery {
         impossible_comparisons,
+        integer_divisions,
         ..typed
     })
+}
+
+fn relations(views: &[PlannerView]) -> Vec<Relation> {
+    let relation = |(name, source): &PlannerView| Relation {
+        name: name.clone(),
+        columns: Vec::from_iter(source.schema().fields().iter().map(|it| it.name().clone())),
+    };
+    views.iter().map(relation).collect()
+}
+
+/// The types must not be coerced yet.
+fn find_integer_divisions(plan: &LogicalPlan, text: &SqlText<'_>) -> Vec<IntegerDivision> {
+    let mut found = Vec::new();
+    // The closure never returns an error.
+    let _ = visit_expressions(plan, |expr, schema| {
+        for division in truncating_divisions(expr, schema, text) {
+            if !found.contains(&division) {
+                found.push(division);
+            }
+        }
+        Ok(())
+    });
+    found
 }
 
 /// Runs DataFusion's analyzer without its final check, which rejects subqueries that
@@ -105,7 +137,7 @@ pub(crate) fn coerce_types(
     for rule in Analyzer::new().rules {
         plan = rule.analyze(plan, &engine.options)?;
     }
-    fold_plan_literals(plan)
+    settle_plan_casts(plan)
 }
 
 /// Finds all type and subquery errors with their spans, since the planner stops at the first.
@@ -115,7 +147,7 @@ fn locate_type_errors(
     text: &SqlText<'_>,
     views: &[PlannerView],
 ) -> Vec<SqlError> {
-    let Ok(query) = text.parse_query() else {
+    let Ok(query) = text.parse_query(&relations(views)) else {
         return errors;
     };
     // Locating errors in an oversized query would take too long.
@@ -182,6 +214,7 @@ fn reject_unplannable(
     let analyzed = with_nullable_subqueries(plan)
         .and_then(rewrite_subqueries)
         .map_err(|error| convert(&error, text, known))?;
+    let analyzed = without_iteration(analyzed).map_err(|error| convert(&error, text, known))?;
     let plan =
         optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
 
@@ -213,6 +246,34 @@ fn reject_unplannable(
     trial_run(&analyzed).map_err(|error| convert(&error, text, known))
 }
 
+/// Replaces each recursive query by the union of its terms, which can be tried without iterating.
+fn without_iteration(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|plan| {
+        let LogicalPlan::RecursiveQuery(query) = &plan else {
+            return Ok(Transformed::no(plan));
+        };
+
+        let inputs = [&query.static_term, &query.recursive_term].map(Arc::clone);
+        let schema = Arc::clone(&query.schema);
+        plan_recursions(plan)?;
+
+        let renamed = inputs.into_iter().map(|input| {
+            let columns = input.schema().columns().into_iter().zip(schema.fields());
+            let columns = columns.map(|(column, field)| {
+                cast(Expr::Column(column), field.data_type().clone()).alias(field.name())
+            });
+            let projection = Projection::try_new(columns.collect(), input)?;
+            Ok(Arc::new(LogicalPlan::Projection(projection)))
+        });
+        let inputs = renamed.collect::<Result<_>>()?;
+        Ok(Transformed::yes(LogicalPlan::Union(Union {
+            inputs,
+            schema,
+        })))
+    })?;
+    Ok(plan.data)
+}
+
 /// The column in `x in (select column from …)` if it belongs to the outer query. This is nearly
 /// always a mistake.
 fn selected_outer_column(plan: &LogicalPlan) -> Result<Option<String>> {
@@ -240,7 +301,7 @@ pub(crate) fn plan_query(
     text: &SqlText<'_>,
     views: &[PlannerView],
 ) -> Result<LogicalPlan, Vec<SqlError>> {
-    let query = text.parse_query()?;
+    let query = text.parse_query(&relations(views))?;
     reject_deep_query(&query, text)?;
 
     let mut rules = QueryRules {
@@ -294,6 +355,7 @@ fn plan_ast(
                 .sql_statement_to_plan(statement)?,
         )?;
         reject_equal_names(&plan)?;
+        reject_correlated_recursion(&plan)?;
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
     };
 
@@ -384,6 +446,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
         volatile: lineage.properties.volatile,
         reads_clock: lineage.properties.reads_clock,
         impossible_comparisons: Vec::new(),
+        integer_divisions: Vec::new(),
     })
 }
 
@@ -449,7 +512,7 @@ impl Visitor for QueryRules<'_> {
             _ => false,
         };
         if !allowed {
-            let help = "select from sources, steps, subqueries, joins or `unnest`";
+            let help = "select from sources, steps, subqueries, joins, `unnest`, `generate_series` or `range`";
             self.errors.push(not_allowed(
                 "unsupported item in `from`",
                 self.text.known_range(factor.span()),
@@ -469,6 +532,14 @@ impl Visitor for QueryRules<'_> {
                     self.text,
                     self.functions,
                     FunctionScope::Query,
+                ));
+            }
+            // The planner would ignore it.
+            if function.filter.is_some() && self.functions.scalar.contains_key(&name) {
+                self.errors.push(not_allowed(
+                    format!("`{name}` is not an aggregate, so it cannot have a `filter`"),
+                    self.text.known_range(function.name.span()),
+                    "move the `filter` to an aggregate, or use `case`",
                 ));
             }
             if let Some(ast::WindowType::WindowSpec(window)) = &function.over {

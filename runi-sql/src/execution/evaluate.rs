@@ -1,5 +1,6 @@
 //! Compiles expressions and evaluates them on batches.
 
+use super::recursion::EndlessRecursion;
 use crate::check::expr::plan_expr;
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
@@ -8,6 +9,7 @@ use crate::functions::checked::check_arithmetic;
 use crate::functions::durations::cast_to;
 use crate::functions::floats::{canonicalize_nans, equate_zeros};
 use crate::functions::json::JsonError;
+use crate::functions::library::ArgumentError;
 use crate::functions::local_time::LocalTimeError;
 use crate::functions::size_limits::SizeLimits;
 use crate::functions::time_limits::saturate_times;
@@ -302,6 +304,8 @@ pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
         DataFusionError::External(error)
             if error.is::<TooLarge>()
                 || error.is::<LocalTimeError>()
+                || error.is::<EndlessRecursion>()
+                || error.is::<ArgumentError>()
                 || error.is::<JsonError>()
                 || error.is::<PluginError>() =>
         {

@@ -6,6 +6,7 @@
 
 use super::distributed::project_join_keys;
 use super::join_order::{OrderedPlan, reorder_joins};
+use super::recursion::RecursionPlanner;
 use crate::functions::floats::{equate_zeros, equate_zeros_in_keys};
 use crate::parser::nesting::with_stack;
 use crate::planner::{recompute_schemas, rewrite_expressions};
@@ -54,7 +55,7 @@ impl QueryPlanner for GuardingPlanner {
         if self.is_distributed {
             plan = with_stack(|| project_join_keys(plan))?;
         }
-        DefaultPhysicalPlanner::default()
+        DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(RecursionPlanner)])
             .create_physical_plan(&plan, session)
             .await
     }

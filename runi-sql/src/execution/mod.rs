@@ -14,6 +14,7 @@ mod lazy_columns;
 mod node_rule;
 mod offsets;
 mod pool;
+pub(crate) mod recursion;
 mod scan_hints;
 pub(crate) mod session;
 pub(crate) mod sink_queries;

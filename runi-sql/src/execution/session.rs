@@ -5,6 +5,7 @@ use super::evaluate::{EvaluationContext, RunClock, evaluation_message, plugin_er
 use super::guarded_plan::GuardingPlanner;
 use super::joins::physical_rules;
 use super::pool::{PartitionBudget, RunPool};
+use super::recursion::plan_recursions;
 use super::spills::SealedSpills;
 use super::views::{ViewScan, bind_views, view_scans};
 use crate::check::query::plan_query;
@@ -21,7 +22,7 @@ use crate::planner::PlannerView;
 use crate::plugin::PluginCalls;
 use crate::rewrite::correlated::{rewrite_subqueries, with_nullable_subqueries};
 use crate::rewrite::guarded_joins::logical_rules;
-use crate::rewrite::literals::fold_plan_literals;
+use crate::rewrite::literals::settle_plan_casts;
 use crate::rewrite::plan_rule::PlanRule;
 use crate::rewrite::shifted_sums::share_shifted_sums;
 use crate::rewrite::truth_tests::rewrite_truth_tests;
@@ -329,7 +330,7 @@ fn with_plan_rules(builder: SessionStateBuilder) -> SessionStateBuilder {
     };
 
     builder
-        .with_analyzer_rule(rule("fold_literals", fold_plan_literals))
+        .with_analyzer_rule(rule("settle_casts", settle_plan_casts))
         .with_analyzer_rule(rule("subqueries", rewrite_subqueries))
         .with_analyzer_rule(rule("truth_tests", rewrite_truth_tests))
         .with_analyzer_rule(rule("saturate_times", saturate_plan_times))
@@ -337,6 +338,7 @@ fn with_plan_rules(builder: SessionStateBuilder) -> SessionStateBuilder {
         .with_analyzer_rule(rule("check_arithmetic", check_plan_arithmetic))
         .with_analyzer_rule(rule("canonicalize_nans", canonicalize_plan_nans))
         .with_analyzer_rule(rule("window_filters", inline_window_filters))
+        .with_analyzer_rule(rule("recursions", plan_recursions))
 }
 
 fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, DataFusionError> {

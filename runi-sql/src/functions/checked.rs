@@ -10,11 +10,11 @@ use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
 use super::rounding_casts::keep_rounding_cast;
 use super::shared::strict_field;
-use super::temporal_text::make_temporal_text_total;
+use super::temporal_text::{accept_times_without_seconds, make_temporal_text_total};
 use crate::planner::rewrite_expressions;
-use arrow::array::{ArrayRef, AsArray, Datum, Decimal128Array};
-use arrow::compute::binary;
+use arrow::array::{ArrayRef, AsArray, Datum, Decimal128Array, Scalar};
 use arrow::compute::kernels::numeric;
+use arrow::compute::{CastOptions, binary, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -69,6 +69,7 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
         }
         Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?
             .transform_data(|expr| accept_exponents(expr, schema))?
+            .transform_data(|expr| accept_times_without_seconds(expr, schema))?
             .transform_data(|expr| make_temporal_text_total(expr, schema))?
             .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),
@@ -156,6 +157,10 @@ fn replacement(
         }
         Operator::Plus | Operator::Minus | Operator::Multiply => {
             integers || can_exceed_precision()?
+        }
+        // Arrow scales the dividend by the divisor's digits, which can overflow if those are many.
+        Operator::Divide if matches!(right, ArrowType::Decimal128(_, 5..)) => {
+            can_exceed_precision()?
         }
         Operator::Divide | Operator::Modulo => floats && !is_nonzero_literal(divisor),
         _ => false,
@@ -285,9 +290,31 @@ fn compute(op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef
             Some(product) => Ok(product),
             None => within_precision(numeric::mul(left, right)?),
         },
+        Operator::Divide if left.get().0.data_type().is_decimal() => divide_decimals(left, right),
         Operator::Divide => reject_zero(left, right).and_then(|()| numeric::div(left, right)),
         _ => reject_zero(left, right).and_then(|()| numeric::rem(left, right)),
     }
+}
+
+/// Divides 128-bit decimals in 256 bits, so that only the quotient must fit.
+fn divide_decimals(left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef, ArrowError> {
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    let widen = |operand: &dyn Datum| -> Result<Box<dyn Datum>, ArrowError> {
+        let (values, is_scalar) = operand.get();
+        let scale = values.as_primitive::<Decimal128Type>().scale();
+        let wide = cast_with_options(values, &ArrowType::Decimal256(76, scale), &options)?;
+        Ok(match is_scalar {
+            true => Box::new(Scalar::new(wide)),
+            false => Box::new(wide),
+        })
+    };
+
+    let empty = numeric::div(&left.get().0.slice(0, 0), &right.get().0.slice(0, 0))?;
+    let quotient = numeric::div(&*widen(left)?, &*widen(right)?)?;
+    cast_with_options(&quotient, empty.data_type(), &options)
 }
 
 /// The product of two decimal columns whose values all fit into 64 bits. It has at most 38 digits, so

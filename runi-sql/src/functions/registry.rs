@@ -1,6 +1,6 @@
 //! The functions that SQL can call, and their properties.
 //!
-//! These are the functions of DataFusion, except `version()`. `now()` returns the start of the run,
+//! These are the functions of DataFusion, except `version()`, and those of [`library`]. `now()` returns the start of the run,
 //! and functions with large results have memory limits (see `bounded`).
 
 use super::bounded::{CONCAT, bounded};
@@ -10,12 +10,17 @@ use super::durations::TO_INTERVAL;
 use super::floats::{CANONICAL_NANS, POSITIVE_ZEROS};
 use super::interval_length::INTERVAL_LENGTH;
 use super::json::{self, JsonOperators};
+use super::library::{
+    self,
+    macros::{ALIASES, MACROS, alias_target, macros_named},
+};
 use super::list_items::all_items_functions;
 use super::local_day::{START_OF_DAY, start_of_day};
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
+use super::reference::{REWRITTEN, description, name_of};
 use super::rounding_casts::ROUNDED;
-use super::temporal_text::TEMPORAL_TO_STRING;
+use super::temporal_text::{TEMPORAL_TO_STRING, WITH_SECONDS};
 use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
 use crate::aggregates::corrected::corrected;
@@ -23,6 +28,7 @@ use crate::aggregates::sums::exact_aggregates;
 use crate::parser::dialect::ContractTypes;
 use crate::plugin::function::sql_name;
 use crate::rewrite::correlated::nullable::AS_NULLABLE;
+use crate::rewrite::operators::StandardOperators;
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::execution::SessionStateDefaults;
@@ -81,6 +87,7 @@ const TOTAL: &[&str] = &[
     "replace",
     "reverse",
     "right",
+    "rint",
     "round",
     "rpad",
     "rtrim",
@@ -136,6 +143,7 @@ const NEVER_FAIL: &[&str] = &[
     "random",
     "regexp_count",
     "regexp_match",
+    "string_split",
     "struct",
     "uuid",
 ];
@@ -179,6 +187,7 @@ pub(crate) fn never_fails(name: &str) -> bool {
             TEMPORAL_TO_STRING,
             TO_INTERVAL,
             WITHOUT_EXPONENT,
+            WITH_SECONDS,
         ]
         .contains(&name)
 }
@@ -211,6 +220,7 @@ impl Default for FunctionCatalog {
     fn default() -> Self {
         let mut functions = SessionStateDefaults::default_scalar_functions();
         functions.extend(all_items_functions(&functions));
+        functions.extend(library::functions());
         let functions = functions
             .into_iter()
             .map(with_standard_patterns)
@@ -249,7 +259,10 @@ impl Default for FunctionCatalog {
                 (f.name().to_owned(), f.aliases().to_vec())
             }),
             planners: [
-                vec![Arc::new(JsonOperators) as Arc<dyn ExprPlanner>],
+                vec![
+                    Arc::new(JsonOperators) as Arc<dyn ExprPlanner>,
+                    Arc::new(StandardOperators),
+                ],
                 SessionStateDefaults::default_expr_planners(),
             ]
             .concat(),
@@ -263,8 +276,11 @@ impl FunctionCatalog {
     /// analyses identify functions by name.
     pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
         let name = &function.name;
-        let is_free =
-            !(self.contains(name) || never_fails(name) || reads_clock(name) || name == UNNEST);
+        let is_free = !(self.contains(name)
+            || expanded_names().any(|expanded| expanded == name)
+            || never_fails(name)
+            || reads_clock(name)
+            || name == UNNEST);
         is_free
             && self
                 .scalar
@@ -272,7 +288,29 @@ impl FunctionCatalog {
                 .is_none()
     }
 
-    /// Whether a function exists. `name` must be lowercase.
+    /// All names that can be called in `scope`.
+    pub(crate) fn names(&self, scope: FunctionScope) -> Vec<&str> {
+        let scalar = self.scalar.keys().chain(self.higher_order.keys());
+        let others = self.aggregate.keys().chain(self.window.keys());
+        let mut names: Vec<&str> = scalar.chain(others).map(String::as_str).collect();
+        names.extend(expanded_names());
+
+        if scope == FunctionScope::Row {
+            names.retain(|name| {
+                !self.is_aggregate(name)
+                    && !self.window.contains_key(alias_target(name).unwrap_or(name))
+            });
+        }
+        names
+    }
+
+    /// `name` must be lowercase, and may be that of an alias or a macro.
+    pub(crate) fn is_aggregate(&self, name: &str) -> bool {
+        let name = alias_target(name).unwrap_or(name);
+        self.aggregate.contains_key(name) || macros_named(name).any(|it| it.is_aggregate())
+    }
+
+    /// Whether the planner knows a function. `name` must be lowercase.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.scalar.contains_key(name)
             || self.higher_order.contains_key(name)
@@ -282,6 +320,13 @@ impl FunctionCatalog {
 
     /// How to call a function, according to its documentation. `name` must be in lower case.
     pub(crate) fn usage(&self, name: &str) -> Option<String> {
+        let name = alias_target(name).unwrap_or(name);
+        let of_macro = macros_named(name).find(|it| !it.extends_function);
+        let described = description(name).map(|(_, usage, _)| *usage);
+        if let Some(usage) = described.or(of_macro.map(|it| it.usage)) {
+            return Some(usage.to_owned());
+        }
+
         let scalar = self
             .scalar
             .get(name)
@@ -307,21 +352,26 @@ impl FunctionCatalog {
 
     /// Up to five similar names that are callable in `scope`, most similar first.
     pub(crate) fn similar(&self, name: &str, scope: FunctionScope) -> Vec<String> {
-        let mut names: Vec<&String> = self
-            .scalar
-            .keys()
-            .filter(|name| !name.starts_with('_'))
-            .chain(self.higher_order.keys())
-            .collect();
-        if scope == FunctionScope::Query {
-            names.extend(self.aggregate.keys().chain(self.window.keys()));
-        }
+        let mut names = self.names(scope);
+        names.retain(|name| !name.starts_with('_'));
         similar_names(name, names)
             .into_iter()
             .take(5)
             .map(str::to_owned)
             .collect()
     }
+}
+
+/// The names that the parser replaces, so that the planner never sees them.
+fn expanded_names<'n>() -> impl Iterator<Item = &'n str> {
+    let macros = MACROS.iter().filter(|it| !it.extends_function);
+    let usages = macros
+        .map(|it| it.usage)
+        .chain(REWRITTEN.iter().map(|(_, usage, _)| *usage));
+    usages
+        .map(name_of)
+        .chain(ALIASES.iter().map(|(alias, _)| *alias))
+        .map(|name| -> &'n str { name })
 }
 
 fn by_name<T>(

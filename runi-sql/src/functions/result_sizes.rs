@@ -52,8 +52,19 @@ pub(crate) fn measure(name: &str) -> Option<SizeFormula> {
         "replace" => SizeFormula::Replace,
         "regexp_replace" => SizeFormula::ReplacePattern,
         "levenshtein" => SizeFormula::Pairs,
-        "lower" | "upper" | "initcap" | "reverse" | "translate" | "encode" | "decode"
-        | "string_to_array" => SizeFormula::Copy,
+        "lower"
+        | "upper"
+        | "initcap"
+        | "reverse"
+        | "translate"
+        | "encode"
+        | "decode"
+        | "string_to_array"
+        | "string_split"
+        | "regexp_extract"
+        | "regexp_extract_all"
+        | "regexp_split_to_array"
+        | "regexp_substr" => SizeFormula::Copy,
         _ => return None,
     })
 }

@@ -98,6 +98,7 @@ fn sql_type(ty: &DataType) -> Option<String> {
         | DataType::Null
         | DataType::Unknown => return None,
         DataType::String | DataType::Enum(_) => "text".to_owned(),
+        DataType::Int8 => "tinyint".to_owned(),
         DataType::Binary => "bytea".to_owned(),
         scalar => scalar.to_string(),
     })

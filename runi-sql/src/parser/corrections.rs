@@ -1,13 +1,14 @@
 //! Corrects parsed SQL that DataFusion would reject, or interpret differently from the SQL
 //! standard.
 
+use super::calls::expand_call;
 use super::misread;
+use super::operators::expand_operator;
 use super::outer_columns::tables;
 use super::repeated_names::number_repeated_columns;
-use super::standard_forms::standardize;
-use super::text::SqlText;
+use super::standard_forms::to_standard_form;
+use super::template::{Expander, Rewritten, take};
 use crate::functions::local_time::AT_TIME_ZONE;
-use crate::messages::not_allowed;
 use datafusion::sql::sqlparser::ast::{
     self, SelectItem, Spanned, TimezoneInfo, Value, VisitMut, VisitorMut, visit_expressions_mut,
 };
@@ -15,63 +16,14 @@ use runi_model::sql::SqlError;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Corrects a parsed expression or query.
-///
-/// In standard SQL, the literal `timestamp '2026-01-05T10:00:00Z'` has a time zone. DataFusion
-/// ignores it, so a comparison with a column in another time zone would be wrong. This function
-/// adds the zone to the type.
-///
-/// `… at time zone '…'` becomes a call, because DataFusion would convert it to nanoseconds, which
-/// end in the year 2262.
-///
-/// # Errors
-/// When the SQL contains `similar to`: DataFusion treats its pattern as a regular expression that
-/// can match any part of the text, which differs from the standard.
-pub(crate) fn apply_standard<T: VisitMut>(
+/// Corrects a parsed expression or query, and expands its macros.
+pub(super) fn apply_standard<T: VisitMut>(
     parsed: &mut T,
-    text: &SqlText<'_>,
+    expander: &mut Expander<'_>,
 ) -> Result<(), Vec<SqlError>> {
     let mut errors = Vec::new();
     let _ = visit_expressions_mut(parsed, |expr| {
-        match expr {
-            ast::Expr::TypedString(typed) => {
-                if let ast::DataType::Timestamp(
-                    _,
-                    zone @ (TimezoneInfo::None | TimezoneInfo::WithoutTimeZone),
-                ) = &mut typed.data_type
-                    && let Value::SingleQuotedString(written) = &typed.value.value
-                    && has_zone(written)
-                {
-                    *zone = TimezoneInfo::WithTimeZone;
-                }
-            }
-            ast::Expr::AtTimeZone { .. } => {
-                let span = expr.span();
-                if let ast::Expr::AtTimeZone {
-                    timestamp,
-                    time_zone,
-                } = std::mem::replace(expr, ast::Expr::value(Value::Null))
-                {
-                    *expr = call(
-                        ast::Ident::with_span(span, AT_TIME_ZONE),
-                        [*timestamp, *time_zone],
-                    );
-                }
-            }
-            ast::Expr::SimilarTo { .. } => {
-                let help = "use `regexp_like(value, '^(?:pattern)$')`, or `like` for the \
-                     wildcards `%` and `_`";
-                errors.push(not_allowed(
-                    "`similar to` is not supported",
-                    text.known_range(expr.span()),
-                    help,
-                ));
-            }
-            other => {
-                errors.extend(misread::correct(other, text).err().map(|error| *error));
-                standardize(other);
-            }
-        }
+        errors.extend(standardize(expr, expander).err().map(|error| *error));
         ControlFlow::<()>::Continue(())
     });
 
@@ -82,12 +34,55 @@ pub(crate) fn apply_standard<T: VisitMut>(
     }
 }
 
+/// Corrects one node, whose parts must already be corrected.
+///
+/// In standard SQL, the literal `timestamp '2026-01-05T10:00:00Z'` has a time zone. DataFusion
+/// ignores it, so a comparison with a column in another time zone would be wrong. This function
+/// adds the zone to the type.
+///
+/// `… at time zone '…'` becomes a call, because DataFusion would convert it to nanoseconds, which
+/// end in the year 2262.
+pub(super) fn standardize(expr: &mut ast::Expr, expander: &mut Expander<'_>) -> Rewritten<()> {
+    let replacement = match expr {
+        ast::Expr::TypedString(typed) => {
+            if let ast::DataType::Timestamp(
+                _,
+                zone @ (TimezoneInfo::None | TimezoneInfo::WithoutTimeZone),
+            ) = &mut typed.data_type
+                && let Value::SingleQuotedString(written) = &typed.value.value
+                && has_zone(written)
+            {
+                *zone = TimezoneInfo::WithTimeZone;
+            }
+            None
+        }
+        ast::Expr::AtTimeZone {
+            timestamp,
+            time_zone,
+        } => {
+            let name = ast::Ident::with_span(timestamp.span(), AT_TIME_ZONE);
+            Some(call(name, [take(timestamp), take(time_zone)]))
+        }
+        ast::Expr::Function(function) => expand_call(function, expander)?,
+        _ => expand_operator(expr, expander)?,
+    };
+
+    match replacement {
+        Some(replacement) => *expr = replacement,
+        None => {
+            misread::correct(expr, expander.text)?;
+            to_standard_form(expr);
+        }
+    }
+    Ok(())
+}
+
 /// Builds a function call.
-pub(crate) fn call<const N: usize>(name: ast::Ident, args: [ast::Expr; N]) -> ast::Expr {
-    let args = args.map(|arg| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg)));
+pub(crate) fn call(name: ast::Ident, args: impl IntoIterator<Item = ast::Expr>) -> ast::Expr {
+    let unnamed = |arg| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg));
     let args = ast::FunctionArgumentList {
         duplicate_treatment: None,
-        args: args.into(),
+        args: args.into_iter().map(unnamed).collect(),
         clauses: Vec::new(),
     };
     ast::Expr::Function(ast::Function {

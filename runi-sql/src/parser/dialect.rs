@@ -1,11 +1,12 @@
-//! The SQL dialect: the generic dialect of sqlparser, with names as in Postgres and types as in
-//! contracts.
+//! The SQL dialect: the generic dialect of sqlparser, with the operators and type names of PostgreSQL
+//! and DuckDB, and the types of contracts.
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, DataType as SqlType, Expr, ObjectName, TimezoneInfo,
+    ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, Expr, ObjectName, TimezoneInfo,
+    UnaryOperator,
 };
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -18,6 +19,9 @@ use std::sync::Arc;
 
 /// The maximum depth of nested operands. The parser itself allows fewer nested expressions.
 const OPERANDS_MAX: usize = 200;
+
+/// The precedence of `^`: above `*`, and below `::` and a unary minus.
+const POWER_PRECEDENCE: u8 = 45;
 
 /// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b`
 /// contains an operator), backticks do not quote, `$name` is always a parameter, and some operators
@@ -98,6 +102,9 @@ impl Dialect for RuniDialect {
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
         let next = parser.peek_token_ref();
+        if next.token == Token::Caret {
+            return Some(Ok(POWER_PRECEDENCE));
+        }
         matches!(
             next.token,
             Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat
@@ -123,6 +130,26 @@ impl Dialect for RuniDialect {
     }
 
     fn supports_dollar_placeholder(&self) -> bool {
+        true
+    }
+
+    fn supports_comma_separated_trim(&self) -> bool {
+        true
+    }
+
+    fn supports_dictionary_syntax(&self) -> bool {
+        true
+    }
+
+    fn supports_named_fn_args_with_assignment_operator(&self) -> bool {
+        true
+    }
+
+    fn supports_order_by_all(&self) -> bool {
+        true
+    }
+
+    fn supports_projection_trailing_commas(&self) -> bool {
         true
     }
 
@@ -195,13 +222,25 @@ impl Dialect for RuniDialect {
     }
 }
 
-/// Parses a literal, or a name or a call that is not a keyword. The parser would first try each of
+/// Parses a literal, a negation, or a name or a call that is not a keyword. The parser would first try each of
 /// them as a type name, as in `date '2026-01-05'`, and format an error that it then discards.
 fn parse_plain_operand(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
     let first = parser.peek_token_ref();
     let name = match &first.token {
         Token::Number(..) | Token::SingleQuotedString(_) => {
             return Some(parser.parse_value().map(Expr::Value));
+        }
+        Token::Minus | Token::Tilde => {
+            let (op, precedence) = match first.token {
+                Token::Minus => (UnaryOperator::Minus, POWER_PRECEDENCE),
+                _ => (
+                    UnaryOperator::BitwiseNot,
+                    GenericDialect.prec_value(Precedence::Pipe),
+                ),
+            };
+            parser.advance_token();
+            let operand = parser.parse_subexpr(precedence).map(Box::new);
+            return Some(operand.map(|expr| Expr::UnaryOp { op, expr }));
         }
         // A word such as `_utf8` can introduce a string.
         Token::Word(word) if word.keyword == Keyword::NoKeyword && !word.value.starts_with('_') => {
@@ -260,8 +299,8 @@ fn parse_list(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError>
     })
 }
 
-/// Gives type names the same meaning as in contracts: `timestamp` has microseconds, and `int8` has
-/// 8 bits.
+/// Adds the type names of contracts, PostgreSQL and DuckDB. As in both databases, `timestamp` has
+/// microseconds and `int8` has 8 bytes.
 #[derive(Debug)]
 pub(crate) struct ContractTypes;
 
@@ -273,17 +312,22 @@ impl TypePlanner for ContractTypes {
 
 fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
     Some(match ty {
-        SqlType::Int8(None) => ArrowType::Int8,
         SqlType::Int16 => ArrowType::Int16,
         SqlType::Int32 => ArrowType::Int32,
-        SqlType::Int64 => ArrowType::Int64,
-        SqlType::UInt8 => ArrowType::UInt8,
-        SqlType::UInt16 => ArrowType::UInt16,
+        SqlType::Int64 | SqlType::Int8(None) => ArrowType::Int64,
+        SqlType::UInt8 | SqlType::UTinyInt => ArrowType::UInt8,
+        SqlType::UInt16 | SqlType::USmallInt => ArrowType::UInt16,
         SqlType::UInt32 => ArrowType::UInt32,
-        SqlType::UInt64 => ArrowType::UInt64,
+        SqlType::UInt64 | SqlType::UBigInt => ArrowType::UInt64,
         SqlType::Float32 => ArrowType::Float32,
-        SqlType::Float64 => ArrowType::Float64,
-        SqlType::JSON => runi_io::json::layout(),
+        SqlType::Float64
+        | SqlType::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..)) => {
+            ArrowType::Float64
+        }
+        SqlType::HugeInt => ArrowType::Decimal128(38, 0),
+        SqlType::CharacterVarying(_) => ArrowType::Utf8View,
+        SqlType::Datetime(None) => ArrowType::Timestamp(TimeUnit::Microsecond, None),
+        SqlType::JSON | SqlType::JSONB => runi_io::json::layout(),
         SqlType::Binary(_) | SqlType::Varbinary(_) | SqlType::Bytea | SqlType::Blob(_) => {
             ArrowType::BinaryView
         }

@@ -3,58 +3,17 @@
 
 use super::text::SqlText;
 use crate::messages::not_allowed;
-use arrow::compute::kernels::cast_utils::IntervalUnit;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned,
     UnaryOperator, Value, ValueWithSpan, WindowFrameBound, WindowSpec, WindowType,
 };
 use runi_model::sql::SqlError;
 use std::ops::Range;
-use std::str::FromStr;
-
-/// The parts of a date that [`IntervalUnit`] does not have.
-const OTHER_PARTS: [&str; 7] = ["isoyear", "quarter", "qtr", "doy", "dow", "isodow", "epoch"];
-
-const UNITS: [&str; 10] = [
-    "microsecond",
-    "millisecond",
-    "second",
-    "minute",
-    "hour",
-    "day",
-    "week",
-    "month",
-    "quarter",
-    "year",
-];
-
-/// PostgreSQL's date format patterns, with their `strftime` equivalents.
-const FORMATS: [(&str, &str); 11] = [
-    ("YYYY", "%Y"),
-    ("HH24", "%H"),
-    ("Month", "%B"),
-    ("Mon", "%b"),
-    ("Day", "%A"),
-    ("DDD", "%j"),
-    ("MM", "%m"),
-    ("DD", "%d"),
-    ("MI", "%M"),
-    ("SS", "%S"),
-    ("YY", "%y"),
-];
 
 /// Corrects an expression, or returns an error if it has no correct form.
 pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<SqlError>> {
     // Ranges are computed only for errors, because each one walks the expression and scans the SQL.
     match expr {
-        Expr::BinaryOp {
-            op: BinaryOperator::BitwiseXor,
-            ..
-        } => reject(
-            "`^` is not supported",
-            text.known_range(expr.span()),
-            "write `power(a, b)` for a power, and `(a | b) - (a & b)` for an exclusive or",
-        ),
         Expr::Like {
             pattern,
             escape_char: escape @ Some(_),
@@ -107,10 +66,6 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             }));
             Ok(())
         }
-        Expr::Extract { field, .. } => {
-            let part = field.to_string();
-            check_part(&part, "extract", &|| text.known_range(expr.span()))
-        }
         Expr::Function(function) => {
             if function
                 .name
@@ -125,7 +80,7 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
 
             let function = &*function;
             let range = || text.known_range(function.span());
-            check_frame(function, &range).and_then(|()| check_call(function, &range))
+            check_frame(function, &range)
         }
         _ => Ok(()),
     }
@@ -162,56 +117,6 @@ fn reject(
 
 type LazySpan<'a> = &'a dyn Fn() -> Option<Range<usize>>;
 
-fn check_call(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
-    let name = function.name.to_string().to_lowercase();
-    let literals = || arguments(function).into_iter().map(literal_of);
-
-    match name.as_str() {
-        "date_part" | "datepart" => literals()
-            .next()
-            .flatten()
-            .map_or(Ok(()), |part| check_part(part, &name, range)),
-        "date_trunc" | "datetrunc" => match literals().next().flatten() {
-            Some(unit) if !UNITS.contains(&unit.to_lowercase().as_str()) => reject(
-                format!("`{name}` has no unit `{unit}`"),
-                range(),
-                format!("use one of {}", UNITS.join(", ")),
-            ),
-            _ => Ok(()),
-        },
-        "to_char" | "date_format" | "to_date" | "to_time" | "to_timestamp" => {
-            match literals()
-                .skip(1)
-                .flatten()
-                .find(|text| !text.contains('%'))
-            {
-                Some(format) => {
-                    let strftime = FORMATS
-                        .iter()
-                        .fold(format.to_owned(), |text, (word, code)| {
-                            text.replace(word, code)
-                        });
-                    let help = format!(
-                        "use a `strftime` format, such as `'{}'`",
-                        if strftime.contains('%') {
-                            &strftime
-                        } else {
-                            "%Y-%m-%d"
-                        }
-                    );
-                    reject(
-                        format!("the format `{format}` has no part of a date"),
-                        range(),
-                        help,
-                    )
-                }
-                None => Ok(()),
-            }
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Rejects `range between interval '-1 day' preceding and …`, which DataFusion runs with frames
 /// that end before they start.
 fn check_frame(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
@@ -247,33 +152,6 @@ fn check_frame(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlEr
         return reject("the limits of a window cannot be negative", range(), help);
     }
     Ok(())
-}
-
-fn check_part(part: &str, function: &str, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
-    let part = part.to_lowercase();
-    let is_known = match IntervalUnit::from_str(&part) {
-        Ok(unit) => !matches!(unit, IntervalUnit::Century | IntervalUnit::Decade),
-        Err(_) => OTHER_PARTS.contains(&part.as_str()),
-    };
-    if is_known {
-        return Ok(());
-    }
-    let help = format!(
-        "use year, month, week, day, hour, minute, second, or one of {}",
-        OTHER_PARTS.join(", ")
-    );
-    reject(format!("`{function}` has no part `{part}`"), range(), help)
-}
-
-fn arguments(function: &Function) -> Vec<&Expr> {
-    let FunctionArguments::List(list) = &function.args else {
-        return Vec::new();
-    };
-    let expr = |arg| match arg {
-        &FunctionArg::Unnamed(FunctionArgExpr::Expr(ref expr)) => Some(expr),
-        _ => None,
-    };
-    list.args.iter().filter_map(expr).collect()
 }
 
 fn literal_of(expr: &Expr) -> Option<&str> {

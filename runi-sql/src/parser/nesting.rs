@@ -10,6 +10,7 @@
 //! * The optimizer replaces `coalesce(x, y)` by a `case` that contains `x` twice, so an expression
 //!   doubles with each nested call.
 
+use super::template::RANDOM;
 use super::text::SqlText;
 use crate::messages::{not_allowed, syntax};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Spanned, TableFactor, Visit, Visitor};
@@ -356,7 +357,7 @@ impl Visitor for QuerySizes<'_> {
 
     fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<Self::Break> {
         if let ast::Expr::Function(function) = expr
-            && ["random", "uuid"].contains(&function.name.to_string().to_lowercase().as_str())
+            && RANDOM.contains(&function.name.to_string().to_lowercase().as_str())
         {
             self.add(QuerySize {
                 is_random: true,

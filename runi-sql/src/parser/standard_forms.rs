@@ -17,13 +17,14 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 /// Replaces an expression. Its parts must already have their standard form.
-pub(crate) fn standardize(expr: &mut Expr) {
+pub(super) fn to_standard_form(expr: &mut Expr) {
     match expr {
-        Expr::CompoundFieldAccess { access_chain, .. } => {
+        Expr::CompoundFieldAccess { root, access_chain } => {
             // In `order.lines[1]`, `lines` can be a column.
+            let is_name = matches!(**root, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
             let names = access_chain
                 .iter()
-                .take_while(|access| matches!(access, AccessExpr::Dot(_)))
+                .take_while(|access| is_name && matches!(access, AccessExpr::Dot(_)))
                 .count();
             access_chain
                 .iter_mut()

@@ -7,8 +7,11 @@ use super::binding::{parameter_tokens, value_tokens};
 use super::common_columns::merge_common_columns;
 use super::corrections::{apply_standard, correct_names};
 use super::dialect::RuniDialect;
+use super::keywords::rewrite_keywords;
 use super::named_windows::extend_windows;
 use super::nesting::{reject_long_chains, reject_many_copies};
+use super::resolve::{Relation, resolve_names};
+use super::template::Expander;
 use crate::messages::{lower_first, not_allowed, syntax};
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -56,7 +59,7 @@ impl<'a> SqlText<'a> {
                     parameter_tokens(placeholder.trim_start_matches('$'), bindings)
                 }
                 Token::Sharp => {
-                    let help = "write `(a | b) - (a & b)` for an exclusive or, and a blank \
+                    let help = "write `xor(a, b)` for an exclusive or, and a blank \
                          before the `#` of a comment";
                     Err(Box::new(not_allowed("`#` is not an operator", None, help)))
                 }
@@ -85,6 +88,7 @@ impl<'a> SqlText<'a> {
                 .map(|error| *error),
         );
         plain_functions(&mut bound);
+        rewrite_keywords(&mut bound);
 
         if errors.is_empty() {
             Ok(Self {
@@ -124,13 +128,13 @@ impl<'a> SqlText<'a> {
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
 
+        apply_standard(&mut expr, &mut Expander::new(self))?;
         reject_many_copies(&expr, self)?;
-        apply_standard(&mut expr, self)?;
         Ok(expr)
     }
 
-    /// Parses one `select` or `with`. Text after it is an error.
-    pub(crate) fn parse_query(&self) -> Result<ast::Query, Vec<SqlError>> {
+    /// Parses one `select` or `with` that can read `views`. Text after it is an error.
+    pub(crate) fn parse_query(&self, views: &[Relation]) -> Result<ast::Query, Vec<SqlError>> {
         if let Some((word, range)) = self.first_word()
             && !matches!(word.keyword, Keyword::SELECT | Keyword::WITH)
         {
@@ -153,10 +157,12 @@ impl<'a> SqlText<'a> {
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
 
-        reject_many_copies(query.as_ref(), self)?;
+        let mut expander = Expander::new(self);
+        resolve_names(&mut query, views, &mut expander).map_err(|error| vec![*error])?;
         extend_windows(&mut query);
         correct_names(&mut query);
-        apply_standard(&mut *query, self)?;
+        apply_standard(&mut *query, &mut expander)?;
+        reject_many_copies(query.as_ref(), self)?;
         merge_common_columns(&mut query, self)?;
         Ok(*query)
     }
@@ -190,16 +196,22 @@ impl<'a> SqlText<'a> {
 
     /// The byte range of the first occurrence of an identifier.
     pub(crate) fn find_word(&self, name: &str) -> Option<Range<usize>> {
-        self.tokens().find_map(|token| match &token.token {
-            Token::Word(word)
-                if word.value == name
-                    || (word.keyword != Keyword::NoKeyword
-                        && word.value.eq_ignore_ascii_case(name)) =>
-            {
-                Some(self.range(token.span))
-            }
-            _ => None,
+        let find = |matches: &dyn Fn(&Word) -> bool| {
+            self.tokens().find_map(|token| match &token.token {
+                Token::Word(word) if matches(word) => Some(self.range(token.span)),
+                _ => None,
+            })
+        };
+        find(&|word| word.value == name).or_else(|| {
+            find(&|word| word.quote_style.is_none() && word.value.eq_ignore_ascii_case(name))
         })
+    }
+
+    /// The byte range of a token, if it occurs exactly once.
+    pub(crate) fn find_only(&self, wanted: &Token) -> Option<Range<usize>> {
+        let mut found = self.tokens().filter(|token| token.token == *wanted);
+        let first = found.next()?;
+        found.next().is_none().then(|| self.range(first.span))
     }
 
     /// Whether a source or a subquery has this alias, as in `trades t`.

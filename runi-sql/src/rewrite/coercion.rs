@@ -2,7 +2,7 @@
 //! would do differently in these cases:
 //!
 //! * To compare text with a number, it casts one side. This can fail or give a surprising result,
-//!   so Runi requires an explicit cast.
+//!   so Runi requires an explicit cast, unless the text is a literal.
 //! * To compare a float with a decimal such as `0.05`, it casts the *float* to `decimal(30, 15)`,
 //!   which fails for large values and truncates small ones. Runi casts the decimal to a float, as
 //!   DataFusion does for arithmetic.
@@ -15,21 +15,26 @@
 //! * To extract a part of a difference of timestamps, it returns totals. Runi converts the
 //!   difference to an interval before.
 //! * To compare intervals, it ignores that 24 hours are a day. Runi compares their lengths.
-//! * To add hours to a date, it drops them. Runi requires a cast to a timestamp.
+//! * To get the `epoch` of an interval, it counts 360 days per year. Runi counts 365.25.
+//! * To get the `length` of a list, it casts the list to a string. Runi counts its items.
 
+use super::decimals::{settle_decimals, settle_plan_decimals};
+use super::literals::{typed_literal, with_type_of};
 use super::workarounds::{apply_value_workarounds, split_windows, with_equal_zeros};
 use crate::functions::durations::to_interval;
 use crate::functions::interval_length::length;
 use crate::functions::json;
 use crate::functions::local_day::{START_OF_DAY, start_of_day};
 use crate::functions::local_time::at_time_zone;
+use crate::messages::rejected;
 use crate::planner::{recompute_schemas, rewrite_expressions, visit_expressions};
 use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, ExprSchema, Result, ScalarValue, not_impl_err, plan_err};
+use datafusion::common::{DFSchema, ExprSchema, Result, plan_err};
+use datafusion::functions_nested::expr_fn::array_length;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast, lit,
+    Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast, lit,
 };
 use std::fmt::Display;
 use std::sync::Arc;
@@ -47,22 +52,24 @@ enum OperandUse {
 /// Applies the rules to an expression.
 ///
 /// # Errors
-/// When the expression combines text with a number, or a date with hours.
+/// When the expression combines text with a number.
 pub(crate) fn coerce_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     reject_mixed_types(&expr, schema)?;
-    Ok(apply_value_workarounds(unify_operands(expr, schema)?.data, schema)?.data)
+    let expr = apply_value_workarounds(unify_operands(expr, schema)?.data, schema)?.data;
+    settle_decimals(expr, schema)
 }
 
 /// Applies the rules to all expressions of a plan.
 ///
 /// # Errors
-/// When an expression combines text with a number, or a date with hours.
+/// When an expression combines text with a number.
 pub(crate) fn coerce_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = unify_inputs(plan)?;
     visit_expressions(&plan, reject_mixed_types)?;
-    split_windows(rewrite_expressions(plan, |expr, schema| {
+    let plan = rewrite_expressions(plan, |expr, schema| {
         unify_operands(expr, schema)?.transform_data(|expr| apply_value_workarounds(expr, schema))
-    })?)
+    })?;
+    settle_plan_decimals(split_windows(plan)?)
 }
 
 /// Applies the rules to the columns of a `union`, to pairs of columns that a join compares, and to
@@ -162,18 +169,6 @@ fn dates_to_timestamps(
 
 fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
     expr.apply(|expr| {
-        if let Expr::BinaryExpr(BinaryExpr {
-            left,
-            op: Operator::Plus | Operator::Minus,
-            right,
-        }) = expr
-            && (adds_hours(left, right, schema)? || adds_hours(right, left, schema)?)
-        {
-            return not_impl_err!(
-                "a date has no hours; use `cast(… as timestamp)` before you add them"
-            );
-        }
-
         let (op, operand, others): (&dyn Display, &Expr, Vec<&Expr>) = match expr {
             Expr::BinaryExpr(binary)
                 if !matches!(
@@ -198,6 +193,15 @@ fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
                 };
                 (&"case", first, results.collect())
             }
+            // DataFusion would ignore the format.
+            Expr::ScalarFunction(function)
+                if function.name() == "to_char"
+                    && let Some(value) = function.args.first()
+                    && matches!(value.get_type(schema)?, ArrowType::Duration(_)) =>
+            {
+                let help = "add it to a timestamp, or use `extract`";
+                return rejected("`to_char` cannot format a difference of timestamps", help);
+            }
             // Other expressions do not always ask for the type of their parts.
             Expr::ScalarFunction(function)
                 if function.name() == "get_field"
@@ -211,8 +215,10 @@ fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
         let left = operand.get_type(schema)?;
         for other in others {
             let right = other.get_type(schema)?;
-            if (left.is_string() && right.is_numeric()) || (left.is_numeric() && right.is_string())
-            {
+            let is_mixed = |text: &Expr, ty: &ArrowType, number: &ArrowType| {
+                ty.is_string() && number.is_numeric() && typed_literal(text, number).is_none()
+            };
+            if is_mixed(operand, &left, &right) || is_mixed(other, &right, &left) {
                 return plan_err!(
                     "`{op}` cannot be applied to {left} and {right}; add explicit type casts"
                 );
@@ -221,15 +227,6 @@ fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(())
-}
-
-/// Whether `interval` has a part of a day, which a date would lose.
-fn adds_hours(date: &Expr, interval: &Expr, schema: &DFSchema) -> Result<bool> {
-    const DAY: i64 = 86_400_000_000_000;
-    let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = interval else {
-        return Ok(false);
-    };
-    Ok(interval.nanoseconds % DAY != 0 && date.get_type(schema)? == ArrowType::Date32)
 }
 
 /// Casts decimals and dates where they are compared or combined with floats and timestamps.
@@ -270,6 +267,14 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             Expr::ScalarFunction(function) if UNIFORM.contains(&function.name()) => {
                 combine(function.args.iter_mut().collect())?
             }
+            Expr::ScalarFunction(function)
+                if let Some(operation) = json::JsonOperation::of(&function.func) =>
+            {
+                json::parse_operand(operation, &mut function.args, schema)?
+            }
+            Expr::ScalarFunction(function) if function.name() == "character_length" => {
+                count_items(&mut expr, schema)?
+            }
             Expr::ScalarFunction(function) if function.name() == "round" => {
                 type_digits(&mut function.args)
             }
@@ -278,6 +283,7 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             }
             Expr::ScalarFunction(function) if function.name() == "date_part" => {
                 difference_to_interval(&mut function.args, schema)?
+                    || add_leap_days(&mut expr, schema)?
             }
             _ => false,
         };
@@ -307,7 +313,11 @@ fn is_arithmetic(op: Operator) -> bool {
 
 /// Casts `uint64` to `int64`, because DataFusion would compute with decimals, or without negative
 /// numbers. Returns whether it changed anything.
-fn cast_unsigned_operands(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
+pub(super) fn cast_unsigned_operands(
+    left: &mut Expr,
+    right: &mut Expr,
+    schema: &DFSchema,
+) -> Result<bool> {
     let types = (left.get_type(schema)?, right.get_type(schema)?);
     if !types.0.is_integer() || !types.1.is_integer() {
         return Ok(false);
@@ -324,8 +334,42 @@ fn cast_unsigned_operands(left: &mut Expr, right: &mut Expr, schema: &DFSchema) 
 
 /// Gives operands a common type. Returns whether anything changed.
 fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, usage: OperandUse) -> Result<bool> {
+    let has_literals = type_literals(&mut exprs, schema)?;
     let has_local_bounds = resolve_local_bounds(&mut exprs, schema)?;
-    Ok(unify_types(exprs, schema, usage)? || has_local_bounds)
+    Ok(unify_types(exprs, schema, usage)? || has_literals || has_local_bounds)
+}
+
+/// Converts the string literals among numbers or booleans. Returns whether it changed anything.
+fn type_literals(exprs: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
+    let is_string = |expr: &Expr| matches!(expr, Expr::Literal(it, _) if it.try_as_str().is_some());
+    if !exprs.iter().any(|expr| is_string(expr)) {
+        return Ok(false);
+    }
+
+    let mut wanted = ArrowType::Null;
+    for expr in exprs.iter().filter(|expr| !is_string(expr)) {
+        if wanted.is_null() {
+            wanted = expr.get_type(schema)?;
+        }
+    }
+    let changes = exprs.iter_mut().map(|expr| with_type_of(expr, &wanted));
+    Ok(changes.filter(|is_changed| *is_changed).count() > 0)
+}
+
+/// Replaces the `length` of a list. Returns whether it changed anything.
+fn count_items(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let Expr::ScalarFunction(function) = expr else {
+        return Ok(false);
+    };
+    let [list] = function.args.as_mut_slice() else {
+        return Ok(false);
+    };
+    if !matches!(list.get_type(schema)?, ArrowType::List(_)) {
+        return Ok(false);
+    }
+
+    *expr = cast(array_length(std::mem::take(list)), ArrowType::Int32);
+    Ok(true)
 }
 
 /// If an operand is an instant, converts the dates and local times that are computed from `$start`
@@ -452,6 +496,27 @@ fn difference_to_interval(args: &mut [Expr], schema: &DFSchema) -> Result<bool> 
         return Ok(false);
     }
     *difference = to_interval(std::mem::take(difference));
+    Ok(true)
+}
+
+/// Corrects the `epoch` of an interval. Returns whether it changed anything.
+fn add_leap_days(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    const MISSING_SECONDS_PER_YEAR: f64 = 5.25 * 86_400.0;
+
+    let Expr::ScalarFunction(function) = &*expr else {
+        return Ok(false);
+    };
+    let [Expr::Literal(part, _), interval] = function.args.as_slice() else {
+        return Ok(false);
+    };
+    if part.try_as_str().flatten() != Some("epoch")
+        || !matches!(interval.get_type(schema)?, ArrowType::Interval(_))
+    {
+        return Ok(false);
+    }
+
+    let years = function.func.call(vec![lit("year"), interval.clone()]);
+    *expr = std::mem::take(expr) + years * lit(MISSING_SECONDS_PER_YEAR);
     Ok(true)
 }
 

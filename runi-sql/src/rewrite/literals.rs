@@ -2,14 +2,16 @@
 //!
 //! The type of `round(x, 1)` depends on the literal `1`. Type coercion changes it to
 //! `cast(1 as int)`, which is not a literal, and the optimizer folds this only later. Without
-//! [`fold_literals`], the result would have another type than the one that was checked.
+//! [`settle_casts`], the result would have another type than the one that was checked.
 
+use super::integer_casts::round_to_integer;
 use crate::parser::text::SqlText;
 use crate::planner::{recompute_schemas, rewrite_expressions};
 use arrow::compute::can_cast_types;
 use arrow::compute::kernels::cast_utils::{
     IntervalParseConfig, IntervalUnit, parse_interval_month_day_nano_config,
 };
+use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ExprSchema, Result, ScalarValue};
 use datafusion::logical_expr::{
@@ -21,9 +23,48 @@ use runi_model::sql::{ImpossibleComparison, SqlError, SqlErrorKind};
 use runi_model::types::DataType;
 use std::ops::Range;
 
-/// Folds casts of integer literals to other integer types.
-pub(crate) fn fold_literals(expr: Expr) -> Result<Transformed<Expr>> {
-    expr.transform_up(|expr| {
+/// The value of a string literal beside a number or a boolean of the type `other`, as in `id = '1'`. A number
+/// keeps all of its digits. `None` for other expressions.
+pub(super) fn typed_literal(expr: &Expr, other: &ArrowType) -> Option<ScalarValue> {
+    let Expr::Literal(literal, _) = expr else {
+        return None;
+    };
+    let text = literal.try_as_str().flatten()?.trim();
+
+    if other.is_floating() || *other == ArrowType::Boolean {
+        return ScalarValue::from(text).cast_to(other).ok();
+    }
+    if !other.is_numeric() {
+        return None;
+    }
+    if let Ok(integer) = text.parse::<i64>() {
+        return Some(integer.into());
+    }
+
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let digits = format!("{whole}{fraction}");
+    let precision = u8::try_from(digits.len()).ok()?;
+    let scale = i8::try_from(fraction.len()).ok()?;
+    let is_number = fraction.bytes().all(|digit| digit.is_ascii_digit());
+    ScalarValue::try_new_decimal128(digits.parse().ok().filter(|_| is_number)?, precision, scale)
+        .ok()
+}
+
+/// Applies [`typed_literal`]. Returns whether it changed anything.
+pub(super) fn with_type_of(expr: &mut Expr, other: &ArrowType) -> bool {
+    let typed = typed_literal(expr, other);
+    typed
+        .map(|value| *expr = Expr::Literal(value, None))
+        .is_some()
+}
+
+/// Folds casts of integer literals to other integer types, and makes casts of fractions round. Runs after
+/// type coercion.
+pub(crate) fn settle_casts(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    expr.transform_up(|mut expr| {
+        if round_to_integer(&mut expr, schema)? {
+            return Ok(Transformed::yes(expr));
+        }
         if let Expr::Cast(cast) = &expr
             && let Expr::Literal(value, metadata) = cast.expr.as_ref()
             && value.data_type().is_integer()
@@ -37,11 +78,11 @@ pub(crate) fn fold_literals(expr: Expr) -> Result<Transformed<Expr>> {
     })
 }
 
-/// [`fold_literals`] for whole plans. Runs after type coercion.
-pub(crate) fn fold_plan_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
+/// [`settle_casts`] for whole plans. Runs after type coercion.
+pub(crate) fn settle_plan_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
     // Folding can change the type of a column, so the plans above need new schemas even if they
     // contain no literals.
-    recompute_schemas(rewrite_expressions(plan, |expr, _| fold_literals(expr))?)
+    recompute_schemas(rewrite_expressions(plan, settle_casts)?)
 }
 
 /// Finds casts that fail for every row, such as `cast('abc' as int)`, `date '2020-13-01'`,
@@ -98,7 +139,7 @@ pub(crate) fn find_invalid_casts(
 
 /// A literal and its value after the casts around it: `1e30` is a cast itself. `None` if a cast
 /// fails.
-fn cast_literal(expr: &Expr) -> Option<(&ScalarValue, ScalarValue)> {
+pub(super) fn cast_literal(expr: &Expr) -> Option<(&ScalarValue, ScalarValue)> {
     match expr {
         Expr::Literal(written, _) => Some((written, written.clone())),
         Expr::Cast(cast) => {

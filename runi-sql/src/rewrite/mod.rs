@@ -2,13 +2,16 @@
 
 pub(crate) mod coercion;
 pub(crate) mod correlated;
+pub(crate) mod decimals;
 pub(crate) mod guarded;
 pub(crate) mod guarded_joins;
+mod integer_casts;
 pub(crate) mod lifted;
 pub(crate) mod literals;
 pub(crate) mod memberships;
 mod nested_order;
 pub(crate) mod null_safe_joins;
+pub(crate) mod operators;
 pub(crate) mod outer_types;
 pub(crate) mod plan_rule;
 mod range_offsets;

@@ -4,6 +4,7 @@ use super::guarded::can_fail;
 use super::nested_order::with_nested_order;
 use super::range_offsets::correct_range_offsets;
 use crate::functions::decimal_exponents::accept_literal_exponent;
+use crate::functions::temporal_text::accept_literal_without_seconds;
 use crate::planner::visible_columns;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType as ArrowType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -58,7 +59,9 @@ pub(crate) fn apply_value_workarounds(expr: Expr, schema: &DFSchema) -> Result<T
                 ))
             }
             Expr::Case(case) => with_lazy_branches(case, schema),
-            Expr::Cast(_) | Expr::TryCast(_) => accept_literal_exponent(expr),
+            Expr::Cast(_) | Expr::TryCast(_) => {
+                accept_literal_exponent(expr)?.transform_data(accept_literal_without_seconds)
+            }
             Expr::ScalarFunction(function) if matches!(function.name(), "ceil" | "floor") => {
                 with_one_more_digit(function, schema)
             }

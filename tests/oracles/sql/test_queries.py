@@ -48,6 +48,9 @@ def results(engines, engine):
 @pytest.mark.parametrize("index", range(len(CASES)), ids=[case.name for case in CASES])
 def test_expected_result(results, engine, index):
     case, actual = CASES[index], results[index][engine]
+    if engine not in case.answers:
+        assert isinstance(actual, Failure), "remove its `skipif`"
+        return
     expected = from_text(case.expected(engine))
 
     assert same(expected, actual, case.ordered), (
@@ -61,7 +64,7 @@ def test_expected_result(results, engine, index):
 def test_differences_between_engines_are_explained():
     for case in CASES:
         # Only Runi's errors have a code.
-        results = {re.sub("^error.*", "error", case.expected(name)) for name in ENGINES}
+        results = {re.sub("^error.*", "error", text) for text in case.answers.values()}
         assert len(results) == 1 or case.why, case.name
 
 

@@ -2,6 +2,7 @@
 //! Runi.
 
 use super::{DataFusionScope, constant, is_float, is_time, number, typed};
+use crate::translate::round_half_to_even;
 use crate::translate::{PERIODS, bare, is_nested};
 use crate::{EmitResult, Unsupported};
 use runi_model::types::DataType;
@@ -73,6 +74,7 @@ impl DataFusionScope<'_> {
             ("coalesce" | "nvl", _) => plain("coalesce")?,
             ("nullif", _) => format!("nullif({})", self.list(args, Self::key)?),
             ("ceil" | "floor" | "trunc", [value]) if is_float(&value.ty) => plain(name)?,
+            ("rint", [value]) => round_half_to_even(&self.scalar(value)?, "round"),
             ("round", [value, places @ ..]) => {
                 let places = places
                     .first()
@@ -182,6 +184,15 @@ impl DataFusionScope<'_> {
                 ty,
             ),
             ("sum" | "avg", [only]) if name == "sum" || !call.distinct => match only.ty {
+                // DataFusion adds four digits, and Runi's average has at least 16.
+                DataType::Decimal {
+                    precision: ..=24,
+                    scale,
+                } if name == "avg" => {
+                    let scale = scale.max(12);
+                    let wide = format!("cast({} as decimal(38, {scale}))", value(only)?);
+                    typed(&of(&wide), ty)
+                }
                 DataType::Decimal {
                     precision: ..=24, ..
                 } => Ok(of(&value(only)?)),

@@ -212,7 +212,17 @@ impl DataFusionScope<'_> {
         if !is_known || *to == DataType::Time && !prefix.is_empty() {
             return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`")));
         }
-        Ok(format!("{prefix}{}", typed(&sql, to)?))
+
+        let converted = format!("{prefix}{}", typed(&sql, to)?);
+        if to.is_textual() && matches!(from, DataType::Timestamp { .. } | DataType::Time) {
+            // DataFusion writes ISO 8601.
+            let plain = format!("replace(replace({converted}, 'T', ' '), 'Z', '+00')");
+            let pattern = r"(\.\d*[1-9])0+\b|([+-]\d\d):00$";
+            return Ok(format!(
+                r"regexp_replace({plain}, '{pattern}', '\1\2', 'g')"
+            ));
+        }
+        Ok(converted)
     }
 
     /// A value that is compared with others. DataFusion has no consistent order for lists and

@@ -111,26 +111,25 @@ impl ExpressionRewriter<'_, '_> {
                 } else {
                     self.as_timestamp(value)
                 };
-                format!(
-                    "({start} {} {})",
-                    if action == "add" { '+' } else { '-' },
-                    operand(step)
-                )
+                let sign = if action == "add" { '+' } else { '-' };
+                let shifted = format!("{start} {sign} {}", operand(step));
+                if is_bigquery && family == "date" && self.type_of(value) == DataType::Date {
+                    format!("cast({shifted} as date)")
+                } else {
+                    format!("({shifted})")
+                }
             }
             ("dateadd" | "timestampadd", _, [part, amount, value]) => {
                 let unit = unit(&part.to_string())?;
                 let keeps_date = self.dialect == DbtDialect::Snowflake
                     && is_whole_days(unit)
-                    && text_of(value).is_none();
-                format!(
-                    "({} + {})",
-                    if keeps_date {
-                        operand(value)
-                    } else {
-                        self.as_timestamp(value)
-                    },
-                    interval(amount, unit)?
-                )
+                    && self.type_of(value) == DataType::Date;
+                let shifted = format!("{} + {}", self.as_timestamp(value), interval(amount, unit)?);
+                if keeps_date {
+                    format!("cast({shifted} as date)")
+                } else {
+                    format!("({shifted})")
+                }
             }
             ("last_day", _, [value]) => format!(
                 "cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as \

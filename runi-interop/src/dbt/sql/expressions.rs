@@ -365,14 +365,10 @@ impl ExpressionRewriter<'_, '_> {
                 return Some(if has_decimal {
                     format!("(cast({left} as float64) / {right})")
                 } else {
-                    format!("({left} / {right})")
+                    format!("({left} // {right})")
                 });
             }
-            // The warehouse turns the date into a timestamp, and Runi would drop the hours.
-            Op::Plus | Op::Minus
-                if self.dialect != DbtDialect::Snowflake
-                    && right.to_string().to_lowercase().contains("interval") =>
-            {
+            Op::Plus | Op::Minus if right.to_string().to_lowercase().contains("interval") => {
                 if matches!(
                     left,
                     Expr::BinaryOp {
@@ -382,16 +378,9 @@ impl ExpressionRewriter<'_, '_> {
                 ) {
                     self.note_unverified("||");
                 }
-                let is_date = self.type_of(left) == DataType::Date
-                    && self.type_of(right) == DataType::Interval;
-                return is_date.then(|| format!("(cast({left} as timestamp) {op} {right})"));
-            }
-            Op::Plus
-                if self.dialect != DbtDialect::Snowflake
-                    && left.to_string().to_lowercase().starts_with("interval") =>
-            {
-                return (self.type_of(right) == DataType::Date)
-                    .then(|| format!("(cast({right} as timestamp) + {left})"));
+                return self
+                    .keeps_date(left, right)
+                    .then(|| format!("cast({left} {op} {right} as date)"));
             }
             Op::Plus
             | Op::Minus
@@ -408,12 +397,22 @@ impl ExpressionRewriter<'_, '_> {
         None
     }
 
+    /// Whether the warehouse returns a date for this sum, and not a timestamp as Runi does.
+    fn keeps_date(&mut self, date: &Expr, interval: &Expr) -> bool {
+        let written = interval.to_string().to_lowercase();
+        self.dialect == DbtDialect::Snowflake
+            && !["hour", "min", "sec"]
+                .iter()
+                .any(|unit| written.contains(unit))
+            && self.type_of(date) == DataType::Date
+            && self.type_of(interval) == DataType::Interval
+    }
+
     /// Divides by `by`, which has the type of `divisor`. Returns `None` if `/` means the same in
     /// Runi.
     pub(super) fn divide(&mut self, dividend: &Expr, by: &str, divisor: &Expr) -> Option<String> {
         let (left, right) = (self.type_of(dividend), self.type_of(divisor));
         let as_float = Some(format!("(cast({dividend} as float64) / {by})"));
-        // A quotient of decimals has only four digits more than its dividend.
         let exact = format!("cast({dividend} as decimal(38, 12)) / {by}");
         let are_integers = left.is_integer() && right.is_integer();
 
@@ -474,14 +473,11 @@ impl ExpressionRewriter<'_, '_> {
         let mut value = bare(expr);
 
         match &to {
-            // Runi truncates, whereas the warehouses round.
             DataType::Int64 => {
                 let from = self.type_of(expr);
-                if is_float(&from)
-                    && matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres)
-                {
-                    value = round_to_even(expr);
-                } else if from.is_numeric() && !from.is_integer() {
+                let rounds_to_even =
+                    matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres);
+                if is_float(&from) && !rounds_to_even {
                     value = format!("round({value})");
                 } else if is_try_cast
                     && from == DataType::String
@@ -489,21 +485,16 @@ impl ExpressionRewriter<'_, '_> {
                 {
                     // These warehouses also parse strings with a fractional part.
                     value = format!("round(try_cast({value} as decimal(38, 9)))");
-                } else if from == DataType::Unknown {
+                } else if from == DataType::Unknown && !rounds_to_even {
                     self.remark(
                         &name,
-                        "a cast to an integer truncates, whereas the warehouse rounds",
+                        "a cast to an integer rounds a float to even, and the warehouse away from zero",
                     );
                 }
             }
             DataType::String => match self.type_of(expr) {
                 DataType::Timestamp { zone: None, .. }
-                    if matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres) =>
-                {
-                    return Ok(format!(
-                        "rtrim(rtrim(to_char({value}, '%Y-%m-%d %H:%M:%S%.6f'), '0'), '.')"
-                    ));
-                }
+                    if matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres) => {}
                 from @ (DataType::Timestamp { .. } | DataType::Float32 | DataType::Float64) => {
                     self.remark(
                         &name,

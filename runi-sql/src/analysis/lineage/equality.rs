@@ -42,6 +42,7 @@ const COMBINING: &[&str] = &[
     "nvl",
     "octet_length",
     "right",
+    "rint",
     "round",
     "rpad",
     "rtrim",

@@ -9,6 +9,7 @@ mod column;
 mod equality;
 mod limits;
 mod operators;
+mod recursion;
 mod trace;
 
 pub(crate) use column::PlanColumn;
@@ -23,12 +24,14 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, Join, LogicalPlan, Union, Unnest, Values,
+    Aggregate, Distinct, Expr, Join, LogicalPlan, TableScan, Unnest, Values,
 };
 use equality::Equality;
+use recursion::work_table_column;
 use runi_model::sql::{Dependence, Influence, MaskSet};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use trace::TracedSubquery;
 
 /// The lineage of a whole plan.
@@ -44,6 +47,8 @@ pub(crate) struct PlanLineage {
     outer: Vec<(DFSchema, Vec<PlanColumn>)>,
     /// Columns of outer queries that a condition compares for equality, with the other side.
     outer_equals: Vec<(Column, PlanColumn)>,
+    /// The names under which recursive queries read their own rows.
+    work_tables: BTreeSet<String>,
     /// The subqueries that are traced already, by the address of their plan.
     subqueries: FxHashMap<usize, TracedSubquery>,
 }
@@ -54,15 +59,7 @@ impl PlanLineage {
         self.add_properties(plan);
 
         match plan {
-            LogicalPlan::TableScan(scan) => {
-                let view = scan.table_name.table().to_owned();
-                self.views.insert(view.clone());
-                plan.schema()
-                    .fields()
-                    .iter()
-                    .map(|field| PlanColumn::of_view(&view, field))
-                    .collect()
-            }
+            LogicalPlan::TableScan(scan) => self.trace_scan(scan),
             LogicalPlan::SubqueryAlias(alias) => self.trace_plan(&alias.input),
             LogicalPlan::Subquery(subquery) => self.trace_plan(&subquery.subquery),
             LogicalPlan::Repartition(repartition) => self.trace_plan(&repartition.input),
@@ -110,7 +107,8 @@ impl PlanLineage {
                 columns.extend(self.columns(&window.window_expr, window.input.schema(), &columns));
                 columns
             }
-            LogicalPlan::Union(union) => self.trace_union(union),
+            LogicalPlan::Union(union) => self.trace_union(&Vec::from_iter(&union.inputs)),
+            LogicalPlan::RecursiveQuery(query) => self.trace_recursion(query),
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 let columns = self.trace_plan(input);
                 self.add_row_influences(&columns);
@@ -150,12 +148,22 @@ impl PlanLineage {
         }
     }
 
-    fn trace_union(&mut self, union: &Union) -> Vec<PlanColumn> {
-        let inputs: Vec<Vec<PlanColumn>> = union
-            .inputs
-            .iter()
-            .map(|input| self.trace_plan(input))
-            .collect();
+    fn trace_scan(&mut self, scan: &TableScan) -> Vec<PlanColumn> {
+        let name = scan.table_name.table();
+        let fields = scan.projected_schema.fields().iter();
+        if self.work_tables.contains(name) {
+            return fields.map(|field| work_table_column(name, field)).collect();
+        }
+
+        self.views.insert(name.to_owned());
+        fields
+            .map(|field| PlanColumn::of_view(name, field))
+            .collect()
+    }
+
+    fn trace_union(&mut self, parts: &[&Arc<LogicalPlan>]) -> Vec<PlanColumn> {
+        let inputs: Vec<Vec<PlanColumn>> =
+            parts.iter().map(|input| self.trace_plan(input)).collect();
         let has_constants = |at: usize| {
             inputs
                 .iter()

@@ -5,7 +5,7 @@ mod operators;
 mod path;
 
 pub(super) use operators::JsonOperators;
-pub(crate) use operators::{reject_unnest, replace_cast};
+pub(crate) use operators::{parse_operand, reject_unnest, replace_cast};
 
 use super::shared::{all_scalar, columnar};
 use crate::messages::rejected;
@@ -156,11 +156,11 @@ impl JsonOperation {
     }
 
     fn accepts(self, types: &[&DataType]) -> bool {
-        let is_value = |ty: &DataType| is_json(ty) || ty.is_null();
+        // See `parse_operand` for strings.
+        let is_value =
+            |ty: &DataType| is_json(ty) || ty.is_null() || ty.is_string() && self != Self::Text;
         match (self, types) {
-            (Self::Valid | Self::Parse | Self::TryParse, [text]) => {
-                text.is_string() || is_value(text)
-            }
+            (Self::Valid | Self::Parse | Self::TryParse, [text]) => is_value(text),
             (Self::ToJson, [value]) => json::encode(&new_empty_array(value)).is_ok(),
             (
                 Self::Valid | Self::Parse | Self::TryParse | Self::ToJson | Self::Text,

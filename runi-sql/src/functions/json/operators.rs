@@ -55,6 +55,25 @@ impl ExprPlanner for JsonOperators {
     }
 }
 
+/// Parses the string that a call takes in place of a `json`. Returns whether it changed anything.
+pub(crate) fn parse_operand(
+    operation: JsonOperation,
+    args: &mut [Expr],
+    schema: &DFSchema,
+) -> Result<bool> {
+    use JsonOperation::{Parse, ToJson, TryParse, Valid};
+    match args.first_mut() {
+        Some(value)
+            if !matches!(operation, Parse | ToJson | TryParse | Valid)
+                && value.get_type(schema)?.is_string() =>
+        {
+            *value = Parse.call(vec![std::mem::take(value)]);
+            Ok(true)
+        }
+        _ => Ok(false),
+    }
+}
+
 /// Rejects `unnest` of a `json`, which would take the struct around its text apart.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ pub(crate) mod nullable;
 mod prepare;
 pub(super) mod pull_up;
 mod push_down;
-pub(super) mod scopes;
+pub(crate) mod scopes;
 mod single_row;
 
 use super::guarded::can_fail;

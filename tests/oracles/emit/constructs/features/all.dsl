@@ -22,7 +22,7 @@ Scenario: Cells '; \! touch injected
     @when "priced": price is not null
     @when "safe": small is null or 100 / small < 90
     @then "not 7'": id <> 7
-    @do   small = cast(count as int8), count = cast(small as uint16), third = price / 3, whole = cast(price as int32)
+    @do   small = cast(count as tinyint), count = cast(small as uint16), third = price / 3, whole = cast(price as int32)
     @do   drop where id = 6
   @step(name=Texts)
     @then "a number": cast(note as int64) > 0

@@ -26,5 +26,5 @@ Scenario: Sums
   @source(type=csv, path="data/stock.csv", contract=Stock) as changes
   @source(type=previous, sink=stock, contract=Stock) as before
   @step(name=Added)
-    @do   select item, c.version, cast(c.amount + coalesce(b.amount, 0) as int8) as amount from changes c left join before b using (item)
+    @do   select item, c.version, cast(c.amount + coalesce(b.amount, 0) as tinyint) as amount from changes c left join before b using (item)
   @sink(type=delta, path="out/sums", contract=Stock, mode=overwrite)

@@ -1,0 +1,167 @@
+//! Scalar functions that are defined by their parameter types and one function over arrays.
+
+use crate::functions::shared::{all_scalar, columnar};
+use arrow::array::ArrayRef;
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, IntervalUnit, TimeUnit};
+use datafusion::common::{Result, internal_err, plan_err};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// The type of a parameter or a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ValueKind {
+    /// `Utf8View`.
+    Text,
+    /// `Int64`.
+    Integer,
+    /// `Float64`, from any number.
+    Float,
+    /// In microseconds, also from a date or a string. All parameters get the first time zone among the
+    /// arguments, and a result has none.
+    Timestamp,
+    /// `MonthDayNano`.
+    Interval,
+    /// As a parameter, a `List` of any type. As a result, a list of strings.
+    List,
+    /// Only as a result: an item of the first argument.
+    Item,
+}
+
+/// A function that returns null if an argument is null.
+#[derive(Debug)]
+pub(crate) struct Kernel {
+    pub(super) name: &'static str,
+    pub(super) parameters: &'static [ValueKind],
+    /// How many of the last parameters can be omitted.
+    pub(super) optional: usize,
+    pub(super) result: ValueKind,
+    /// Whether the result can be null although no argument is.
+    pub(super) adds_nulls: bool,
+    /// Gets arrays of the same length, with the types of `parameters`.
+    pub(super) evaluate: fn(&[ArrayRef]) -> Result<ArrayRef>,
+}
+
+impl Kernel {
+    pub(crate) fn udf(&'static self) -> Arc<ScalarUDF> {
+        Arc::new(ScalarUDF::new_from_impl(KernelFunction {
+            kernel: self,
+            signature: Signature::user_defined(Volatility::Immutable),
+        }))
+    }
+}
+
+/// The first `N` arguments.
+pub(super) fn required<const N: usize>(args: &[ArrayRef]) -> Result<&[ArrayRef; N]> {
+    match args.first_chunk() {
+        Some(args) => Ok(args),
+        None => internal_err!("a function needs {N} arguments"),
+    }
+}
+
+#[derive(Debug)]
+struct KernelFunction {
+    kernel: &'static Kernel,
+    signature: Signature,
+}
+
+impl PartialEq for KernelFunction {
+    fn eq(&self, other: &Self) -> bool {
+        self.kernel.name == other.kernel.name
+    }
+}
+
+impl Eq for KernelFunction {}
+
+impl Hash for KernelFunction {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.kernel.name.hash(state);
+    }
+}
+
+impl ValueKind {
+    fn accepts(self, ty: &ArrowType) -> bool {
+        match self {
+            Self::List | Self::Item => matches!(ty, ArrowType::List(_)),
+            _ if ty.is_null() => true,
+            Self::Text => ty.is_string(),
+            Self::Integer => ty.is_integer(),
+            Self::Float => ty.is_numeric(),
+            Self::Timestamp => {
+                matches!(ty, ArrowType::Date32 | ArrowType::Timestamp(..)) || ty.is_string()
+            }
+            Self::Interval => matches!(ty, ArrowType::Interval(_)),
+        }
+    }
+
+    fn arrow_type(self, zone: Option<Arc<str>>) -> ArrowType {
+        match self {
+            Self::Text | Self::Item => ArrowType::Utf8View,
+            Self::Integer => ArrowType::Int64,
+            Self::Float => ArrowType::Float64,
+            Self::Timestamp => ArrowType::Timestamp(TimeUnit::Microsecond, zone),
+            Self::Interval => ArrowType::Interval(IntervalUnit::MonthDayNano),
+            Self::List => ArrowType::new_list(ArrowType::Utf8View, true),
+        }
+    }
+}
+
+impl ScalarUDFImpl for KernelFunction {
+    fn name(&self) -> &str {
+        self.kernel.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
+        let parameters = self.kernel.parameters;
+        let counts = parameters.len() - self.kernel.optional..=parameters.len();
+        let pairs = || parameters.iter().zip(args);
+        if !counts.contains(&args.len()) || !pairs().all(|(kind, ty)| kind.accepts(ty)) {
+            return plan_err!(
+                "`{}` does not accept these arguments; add explicit type casts",
+                self.name()
+            );
+        }
+
+        let zone = args.iter().find_map(|ty| match ty {
+            ArrowType::Timestamp(_, zone) => zone.clone(),
+            _ => None,
+        });
+        let coerced = pairs().map(|(kind, ty)| match kind {
+            ValueKind::List => ty.clone(),
+            _ => kind.arrow_type(zone.clone()),
+        });
+        Ok(coerced.collect())
+    }
+
+    fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
+        Ok(match (self.kernel.result, args.first()) {
+            (ValueKind::Item, Some(ArrowType::List(item))) => item.data_type().clone(),
+            (result, _) => result.arrow_type(None),
+        })
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        let fields = args.arg_fields;
+        let types: Vec<_> = fields.iter().map(|it| it.data_type().clone()).collect();
+        let nullable = self.kernel.adds_nulls || fields.iter().any(|it| it.is_nullable());
+
+        let field = Field::new(self.name(), self.return_type(&types)?, nullable);
+        Ok(Arc::new(field))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let arrays = ColumnarValue::values_to_arrays(&args.args)?;
+        columnar((self.kernel.evaluate)(&arrays)?, all_scalar(&args))
+    }
+}

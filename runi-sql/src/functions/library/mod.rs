@@ -1,0 +1,50 @@
+//! The functions of PostgreSQL and DuckDB that DataFusion lacks.
+//!
+//! To add one, prefer an alias or a macro in [`macros`], which inherits the types, the nullability and the
+//! privacy rules of its body. Otherwise write a `Kernel`: unless the registry lists it as total, the
+//! analyses assume that it can fail, and that it reveals its arguments.
+//!
+//! Then run the tests with `UPDATE=1` to regenerate `docs/functions.md`.
+
+pub(crate) mod dates;
+pub(crate) mod intervals;
+mod kernel;
+mod lists;
+pub(crate) mod macros;
+pub(crate) mod numbers;
+mod text;
+pub(crate) mod units;
+
+use datafusion::common::DataFusionError;
+use datafusion::logical_expr::ScalarUDF;
+use std::sync::Arc;
+
+/// Why a function rejects an option. The messages have no values, which may be sensitive.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ArgumentError {
+    #[error("the unit is not one of year, quarter, month, week, day, hour, minute and second")]
+    UnknownUnit,
+    #[error("the pattern is not a valid regular expression")]
+    InvalidPattern,
+    #[error("the pattern has no group with this number")]
+    UnknownGroup,
+    #[error("`%Z` and `%s` cannot be parsed; use `%z`, `at time zone` or `to_timestamp`")]
+    UnsupportedFormat,
+}
+
+impl From<ArgumentError> for DataFusionError {
+    fn from(error: ArgumentError) -> Self {
+        Self::External(Box::new(error))
+    }
+}
+
+pub(super) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
+    let kernels = [
+        dates::KERNELS,
+        intervals::KERNELS,
+        lists::KERNELS,
+        numbers::KERNELS,
+        text::KERNELS,
+    ];
+    kernels.into_iter().flatten().map(kernel::Kernel::udf)
+}

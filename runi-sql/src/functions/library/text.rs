@@ -1,0 +1,162 @@
+//! Functions that extract parts of a string, or split it.
+
+use super::ArgumentError;
+use super::kernel::ValueKind::{Integer, List, Text};
+use super::kernel::{Kernel, required};
+use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewBuilder};
+use arrow::datatypes::Int64Type;
+use datafusion::common::Result;
+use regex::{Captures, Regex};
+use std::sync::Arc;
+
+pub(super) const KERNELS: &[Kernel] = &[
+    Kernel {
+        name: "regexp_extract",
+        parameters: &[Text, Text, Integer],
+        optional: 1,
+        result: Text,
+        adds_nulls: false,
+        evaluate: |args| first_matches(args, Some("")),
+    },
+    Kernel {
+        name: "regexp_substr",
+        parameters: &[Text, Text],
+        optional: 0,
+        result: Text,
+        adds_nulls: true,
+        evaluate: |args| first_matches(args, None),
+    },
+    Kernel {
+        name: "regexp_extract_all",
+        parameters: &[Text, Text, Integer],
+        optional: 1,
+        result: List,
+        adds_nulls: false,
+        evaluate: |args| {
+            lists(args, |search, items| {
+                let matches = search.regex.captures_iter(search.text);
+                items.extend(matches.map(|found| search.group_of(&found)));
+            })
+        },
+    },
+    Kernel {
+        name: "regexp_split_to_array",
+        parameters: &[Text, Text],
+        optional: 0,
+        result: List,
+        adds_nulls: false,
+        evaluate: |args| lists(args, split_at_matches),
+    },
+    Kernel {
+        name: "string_split",
+        parameters: &[Text, Text],
+        optional: 0,
+        result: List,
+        adds_nulls: false,
+        evaluate: split_strings,
+    },
+];
+
+/// The arguments of one row.
+struct Search<'a> {
+    text: &'a str,
+    regex: &'a Regex,
+    /// 0 is the whole match.
+    group: usize,
+}
+
+impl<'a> Search<'a> {
+    fn group_of(&self, found: &Captures<'a>) -> Option<&'a str> {
+        found.get(self.group).map(|group| group.as_str())
+    }
+}
+
+/// Calls `visit` for each row, with `None` if an argument is null.
+fn for_each_search(args: &[ArrayRef], mut visit: impl FnMut(Option<Search<'_>>)) -> Result<()> {
+    let [texts, patterns] = required(args)?;
+    let (texts, patterns) = (texts.as_string_view(), patterns.as_string_view());
+    let groups = args.get(2).map(|it| it.as_primitive::<Int64Type>());
+
+    let mut compiled: Option<Regex> = None;
+    for row in 0..texts.len() {
+        if args.iter().any(|arg| arg.is_null(row)) {
+            visit(None);
+            continue;
+        }
+
+        let pattern = patterns.value(row);
+        let regex = match compiled.take().filter(|regex| regex.as_str() == pattern) {
+            Some(regex) => regex,
+            None => Regex::new(pattern).map_err(|_| ArgumentError::InvalidPattern)?,
+        };
+        let group = usize::try_from(groups.map_or(0, |groups| groups.value(row))).ok();
+        let group = group.filter(|group| *group < regex.captures_len());
+        let group = group.ok_or(ArgumentError::UnknownGroup)?;
+
+        visit(Some(Search {
+            text: texts.value(row),
+            regex: compiled.insert(regex),
+            group,
+        }));
+    }
+    Ok(())
+}
+
+/// `default` is the result if nothing matches.
+fn first_matches(args: &[ArrayRef], default: Option<&'static str>) -> Result<ArrayRef> {
+    let mut results = StringViewBuilder::new();
+    for_each_search(args, |search| {
+        results.append_option(search.and_then(|search| {
+            let found = search.regex.captures(search.text);
+            found.and_then(|it| search.group_of(&it)).or(default)
+        }));
+    })?;
+    Ok(Arc::new(results.finish()))
+}
+
+fn lists(args: &[ArrayRef], fill: fn(&Search<'_>, &mut StringViewBuilder)) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringViewBuilder::new());
+    for_each_search(args, |search| {
+        if let Some(search) = &search {
+            fill(search, lists.values());
+        }
+        lists.append(search.is_some());
+    })?;
+    Ok(Arc::new(lists.finish()))
+}
+
+/// An empty match does not count at either end of the text, or right after another match.
+fn split_at_matches(&Search { text, regex, .. }: &Search<'_>, items: &mut StringViewBuilder) {
+    let mut start = 0;
+    for found in regex.find_iter(text) {
+        if found.is_empty() && [start, text.len()].contains(&found.start()) {
+            continue;
+        }
+        items.append_option(text.get(start..found.start()));
+        start = found.end();
+    }
+    items.append_option(text.get(start..));
+}
+
+/// Unlike `string_to_array`, it returns one item for an empty string, and splits into characters at an
+/// empty separator.
+fn split_strings(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let [texts, separators] = required(args)?;
+
+    let mut lists = ListBuilder::new(StringViewBuilder::new());
+    for (text, separator) in texts
+        .as_string_view()
+        .iter()
+        .zip(separators.as_string_view())
+    {
+        let items = lists.values();
+        match text.zip(separator) {
+            Some(("", _)) => items.append_value(""),
+            Some((text, "")) => items.extend(text.split_inclusive(|_| true).map(Some)),
+            Some((text, separator)) => items.extend(text.split(separator).map(Some)),
+            None => {}
+        }
+        lists.append(text.and(separator).is_some());
+    }
+    Ok(Arc::new(lists.finish()))
+}

@@ -1,0 +1,240 @@
+//! Rewrites the calls that a macro cannot express, because the result depends on a literal argument or
+//! on the number of arguments.
+
+use super::corrections::call;
+use super::date_formats::{format_date, parse_date, strftime};
+use super::date_parts::{extract, truncate};
+use super::macros::{expand_macro, has_aggregate_clauses, resolve_alias};
+use super::row_comparisons::balanced;
+use super::template::{Expander, Rewritten, string, string_of};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, Ident, Spanned, Value,
+};
+use datafusion::sql::sqlparser::tokenizer::Span;
+
+/// The expression that replaces a call, if any.
+pub(super) fn expand_call(
+    call: &mut Function,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Option<Expr>> {
+    resolve_alias(call);
+    let name = call.name.to_string().to_lowercase();
+    let span = call.name.span();
+    normalize_aggregate(call, &name, expander)?;
+
+    let Some(args) = plain_arguments(call) else {
+        return expand_macro(call, &name, expander);
+    };
+    let expanded = match (name.as_str(), args.as_slice()) {
+        ("date_part" | "datepart", [part, time]) => extract(part, time, span, expander)?,
+        ("date_trunc" | "datetrunc", [unit, time]) => truncate(unit, time, span, expander)?,
+        ("to_char", [time, format]) => format_date(time, format, span, expander)?,
+        ("to_date" | "to_timestamp", [text, format]) => {
+            parse_date(&name, text, format, span, expander)?
+        }
+        ("strftime", [first, second]) => Some(strftime(first, second, span, expander)?),
+        ("time_bucket", [width, time]) => Some(time_bucket(width, time, span, expander)?),
+        ("format", [format, values @ ..]) => Some(format_text(format, values, span, expander)?),
+        ("json_array", items) => Some(json_array(items, span, expander)?),
+        ("json_object", entries) => {
+            let fields = call_with("named_struct", span, entries.iter().copied().cloned());
+            Some(call_with("to_json", span, [fields]))
+        }
+        ("json_extract_path" | "json_extract_path_text", [json, keys @ ..]) => {
+            Some(json_path(&name, json, keys, span, expander)?)
+        }
+        ("num_nulls" | "num_nonnulls", values) => count_nulls(&name, values, span, expander)?,
+        _ => return expand_macro(call, &name, expander),
+    };
+    Ok(expanded)
+}
+
+/// The arguments of a call that has neither named arguments nor the clauses of an aggregate.
+fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
+    let FunctionArguments::List(list) = &call.args else {
+        return None;
+    };
+    if has_aggregate_clauses(call, list) {
+        return None;
+    }
+
+    let args = list.args.iter().map(|arg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value),
+        _ => None,
+    });
+    args.collect()
+}
+
+pub(super) fn call_with(name: &str, span: Span, args: impl IntoIterator<Item = Expr>) -> Expr {
+    call(Ident::with_span(span, name), args)
+}
+
+/// Rewrites `count()`, the named arguments of `struct_pack`, and `within group`, which DataFusion has
+/// only for `percentile_cont`.
+fn normalize_aggregate(call: &mut Function, name: &str, expander: &Expander<'_>) -> Rewritten<()> {
+    let FunctionArguments::List(list) = &mut call.args else {
+        return Ok(());
+    };
+    let unnamed = |value| FunctionArg::Unnamed(FunctionArgExpr::Expr(value));
+
+    match name {
+        "count" if list.args.is_empty() => {
+            list.args
+                .push(FunctionArg::Unnamed(FunctionArgExpr::Wildcard));
+        }
+        "named_struct" => {
+            let pair = |arg| match arg {
+                FunctionArg::Named { name, arg, .. } => {
+                    vec![unnamed(string(name.value)), FunctionArg::Unnamed(arg)]
+                }
+                other => vec![other],
+            };
+            list.args = list.args.drain(..).flat_map(pair).collect();
+        }
+        "string_agg" if !call.within_group.is_empty() => {
+            let order = std::mem::take(&mut call.within_group);
+            list.clauses.push(FunctionArgumentClause::OrderBy(order));
+        }
+        "mode" | "percentile_disc" if call.within_group.len() == 1 => {
+            if let Some(key) = call.within_group.pop() {
+                let is_descending = key.options.asc == Some(false);
+                list.args.insert(0, unnamed(key.expr));
+                list.args
+                    .extend(is_descending.then(|| unnamed(string("desc"))));
+            }
+        }
+        _ => {}
+    }
+
+    // An index beyond the values would silently give null.
+    let is_fraction = |arg: &FunctionArg| {
+        let number = arg.to_string().parse::<f64>();
+        number.is_ok_and(|number| (0.0..=1.0).contains(&number))
+    };
+    if name == "percentile_disc" && !list.args.get(1).is_some_and(is_fraction) {
+        let help = "write `percentile_disc(0.5) within group (order by …)`";
+        let message = "the percentile must be a number from 0 to 1";
+        return expander.reject(call.name.span(), message, help);
+    }
+    Ok(())
+}
+
+/// Buckets of months start in January, and all others on a Monday.
+fn time_bucket(
+    width: &Expr,
+    time: &Expr,
+    span: Span,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Expr> {
+    if !matches!(width, Expr::Interval(_)) {
+        let help = "write a literal such as `interval '15 minutes'`, or use `date_bin`";
+        return expander.reject(span, "the width of `time_bucket` must be a literal", help);
+    }
+
+    let written = width.to_string().to_lowercase();
+    let template = if written.contains("mon") || written.contains("year") {
+        "date_bin($width, cast($time as timestamp), timestamp '2000-01-01')"
+    } else {
+        "date_bin($width, cast($time as timestamp), timestamp '2000-01-03')"
+    };
+    expander.expr(template, span, &[("width", width), ("time", time)])
+}
+
+/// PostgreSQL's `format('%s', x)` writes a null as nothing, and DuckDB's `format('{}', x)` returns null.
+fn format_text(
+    format: &Expr,
+    values: &[&Expr],
+    span: Span,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Expr> {
+    let pieces = |marker: &str, reserved: &[char]| {
+        let pieces: Vec<&str> = string_of(format)?.split(marker).collect();
+        let is_plain = pieces.iter().all(|piece| !piece.contains(reserved));
+        (is_plain && pieces.len() == values.len() + 1).then_some(pieces)
+    };
+    let interleaved = |pieces: Vec<&str>| -> Vec<Expr> {
+        let values = values.iter().map(|value| Some((*value).clone()));
+        let pairs = pieces.into_iter().zip(values.chain([None]));
+        pairs
+            .flat_map(|(piece, value)| [Some(string(piece)), value])
+            .flatten()
+            .collect()
+    };
+
+    if let Some(pieces) = pieces("%s", &['%']) {
+        return Ok(call_with("concat", span, interleaved(pieces)));
+    }
+    if let Some(pieces) = pieces("{}", &['{', '}']) {
+        return Ok(concatenate(interleaved(pieces)));
+    }
+    let message = "the format must be a literal with one `%s` or `{}` for each value";
+    expander.reject(span, message, "use `concat`, `lpad` and `round` instead")
+}
+
+/// Joins strings with `||`.
+pub(super) fn concatenate(parts: Vec<Expr>) -> Expr {
+    balanced(parts, &BinaryOperator::StringConcat).unwrap_or_else(|| string(""))
+}
+
+fn json_array(items: &[&Expr], span: Span, expander: &mut Expander<'_>) -> Rewritten<Expr> {
+    let mut texts = vec![string(","), Expr::value(Value::Null)];
+    for item in items {
+        let template = "coalesce(cast(to_json($item) as text), 'null')";
+        texts.push(expander.expr(template, span, &[("item", item)])?);
+    }
+
+    let items = call_with("concat_ws", span, texts);
+    expander.expr("json('[' || $items || ']')", span, &[("items", &items)])
+}
+
+/// As in a [JSON pointer](https://www.rfc-editor.org/rfc/rfc6901), a key can also be an array index.
+fn json_path(
+    name: &str,
+    json: &Expr,
+    keys: &[&Expr],
+    span: Span,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Expr> {
+    let segment = |key: &&Expr| {
+        let key = string_of(key)?;
+        Some(format!("/{}", key.replace('~', "~0").replace('/', "~1")))
+    };
+    let Some(pointer) = keys.iter().map(segment).collect::<Option<String>>() else {
+        let message = format!("the keys of `{name}` must be string literals");
+        return expander.reject(span, message, "use `->` and `->>` for computed keys");
+    };
+
+    // DuckDB passes a whole path.
+    let path = match keys {
+        [only] if string_of(only).is_some_and(|key| key.starts_with('$')) => (*only).clone(),
+        _ => string(pointer),
+    };
+    let function = match name {
+        "json_extract_path" => "json_extract",
+        _ => "json_extract_string",
+    };
+    Ok(call_with(function, span, [json.clone(), path]))
+}
+
+fn count_nulls(
+    name: &str,
+    values: &[&Expr],
+    span: Span,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Option<Expr>> {
+    let template = match name {
+        "num_nulls" => "cast($value is null as bigint)",
+        _ => "cast($value is not null as bigint)",
+    };
+    let counts = values
+        .iter()
+        .map(|value| expander.expr(template, span, &[("value", value)]))
+        .collect::<Rewritten<Vec<_>>>()?;
+
+    let counts = call_with("make_array", span, counts);
+    let template = "cast(array_sum($counts) as bigint)";
+    expander
+        .expr(template, span, &[("counts", &counts)])
+        .map(Some)
+}

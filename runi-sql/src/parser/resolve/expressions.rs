@@ -1,0 +1,190 @@
+//! Resolves the columns in expressions, including
+//! [lateral aliases](https://duckdb.org/docs/stable/sql/dialect/friendly_sql#query-features).
+
+use super::Resolver;
+use super::row_membership::TruthUse;
+use super::scope::respell;
+use crate::parser::template::Rewritten;
+use datafusion::sql::sqlparser::ast::{
+    AccessExpr, BinaryOperator, Expr, Ident, Query, VisitMut, VisitorMut,
+};
+use runi_model::sql::SqlError;
+use std::ops::ControlFlow;
+
+/// What a name refers to if no table has such a column.
+#[derive(Clone, Copy)]
+pub(super) enum Aliases<'a> {
+    None,
+    /// Output columns that the planner resolves.
+    Names(&'a [String]),
+    /// Output columns whose definitions replace their names.
+    Values(&'a [(String, &'a Expr)]),
+}
+
+impl Resolver<'_, '_> {
+    /// Resolves all expressions in a node.
+    pub(super) fn expressions(
+        &mut self,
+        node: &mut impl VisitMut,
+        aliases: Aliases<'_>,
+    ) -> Rewritten<()> {
+        let mut visitor = ExprResolver {
+            resolver: self,
+            aliases,
+            subqueries: 0,
+            resolved: Vec::new(),
+        };
+        node.visit(&mut visitor).break_value().map_or(Ok(()), Err)
+    }
+
+    /// Resolves a `where` clause, in whose conjuncts null and false have the same effect.
+    pub(super) fn condition(&mut self, expr: &mut Expr, aliases: Aliases<'_>) -> Rewritten<()> {
+        match expr {
+            Expr::Nested(inner) => self.condition(inner, aliases),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::And,
+                right,
+            } => {
+                self.condition(left, aliases)?;
+                self.condition(right, aliases)
+            }
+            Expr::InSubquery {
+                expr: value,
+                subquery,
+                ..
+            } => {
+                self.expressions(value, aliases)?;
+                self.query(subquery)?;
+                self.row_membership(expr, TruthUse::Filter)
+            }
+            _ => self.expressions(expr, aliases),
+        }
+    }
+
+    /// Returns whether a table in scope has the column.
+    fn column(&self, name: &mut Ident) -> bool {
+        let mut scopes = self.scopes.iter().rev();
+        scopes.any(|scope| respell(name, scope.columns()))
+    }
+
+    /// Resolves `table.column` or `column.field`. Returns whether `first` is a table.
+    fn qualified(&self, first: &mut Ident, second: &mut Ident) -> bool {
+        for scope in self.scopes.iter().rev() {
+            let mut table = first.clone();
+            if let Some(relation) = scope.relation(&mut table)
+                && respell(second, relation.columns.iter())
+            {
+                *first = table;
+                return true;
+            }
+            if scope.columns().any(|column| *column == first.value) {
+                return false;
+            }
+        }
+
+        self.column(first);
+        false
+    }
+}
+
+struct ExprResolver<'v, 'r, 't> {
+    resolver: &'v mut Resolver<'r, 't>,
+    aliases: Aliases<'v>,
+    /// The number of subqueries around the current node. They are resolved with their own scopes.
+    subqueries: usize,
+    /// The addresses of identifiers that are not columns: tables and fields in `t.items[1].name`.
+    resolved: Vec<*const Expr>,
+}
+
+impl ExprResolver<'_, '_, '_> {
+    fn identifier(&mut self, name: &mut Ident) -> Rewritten<Option<Expr>> {
+        if self.resolver.column(name) {
+            return Ok(None);
+        }
+
+        match self.aliases {
+            Aliases::None => {}
+            Aliases::Names(names) => _ = respell(name, names.iter()),
+            Aliases::Values(values) => {
+                respell(name, values.iter().map(|(alias, _)| alias));
+                if let Some((_, value)) = values.iter().rfind(|(alias, _)| *alias == name.value) {
+                    let value = self.resolver.expander.duplicate(value)?;
+                    return Ok(Some(Expr::Nested(Box::new(value))));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn resolve(&mut self, expr: &mut Expr) -> Rewritten<()> {
+        let address = std::ptr::from_ref(expr);
+        if self.resolved.extract_if(.., |it| *it == address).count() > 0 {
+            return Ok(());
+        }
+
+        match expr {
+            Expr::Identifier(name) => {
+                if let Some(definition) = self.identifier(name)? {
+                    *expr = definition;
+                }
+            }
+            Expr::CompoundIdentifier(parts) => {
+                if let [first, second, ..] = parts.as_mut_slice() {
+                    self.resolver.qualified(first, second);
+                }
+            }
+            Expr::InSubquery { .. } => self.resolver.row_membership(expr, TruthUse::Value)?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl VisitorMut for ExprResolver<'_, '_, '_> {
+    type Break = Box<SqlError>;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
+        self.subqueries += 1;
+        if self.subqueries == 1
+            && let Err(error) = self.resolver.query(query)
+        {
+            return ControlFlow::Break(error);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Self::Break> {
+        self.subqueries -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
+        if self.subqueries == 0
+            && let Expr::CompoundFieldAccess { root, access_chain } = expr
+        {
+            if let (Expr::Identifier(first), Some(AccessExpr::Dot(Expr::Identifier(second)))) =
+                (&mut **root, access_chain.first_mut())
+                && self.resolver.qualified(first, second)
+            {
+                self.resolved.push(std::ptr::from_ref(&**root));
+            }
+
+            for access in access_chain {
+                if let AccessExpr::Dot(field) = access {
+                    self.resolved.push(std::ptr::from_ref(field));
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
+        if self.subqueries == 0
+            && let Err(error) = self.resolve(expr)
+        {
+            return ControlFlow::Break(error);
+        }
+        ControlFlow::Continue(())
+    }
+}

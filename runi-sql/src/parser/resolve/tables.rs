@@ -1,0 +1,326 @@
+//! Resolves the items in `from`, and rewrites table functions as `unnest`.
+
+use super::expressions::Aliases;
+use super::scope::{Relation, quoted, respell};
+use super::{Resolver, single_ident};
+use crate::functions::registry::UNNEST;
+use crate::parser::calls::call_with;
+use crate::parser::template::Rewritten;
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
+    Query, SetExpr, Spanned, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
+    visit_relations,
+};
+use std::ops::ControlFlow;
+
+/// The functions that return a list, and can therefore be used as tables.
+const SET_RETURNING: [&str; 4] = [
+    "generate_series",
+    "json_array_elements",
+    "jsonb_array_elements",
+    "range",
+];
+
+impl Resolver<'_, '_> {
+    /// Adds the tables to the innermost scope.
+    pub(super) fn joined_tables(&mut self, tables: &mut TableWithJoins) -> Rewritten<()> {
+        let first = self.relations().len();
+        self.table(&mut tables.relation)?;
+
+        for join in &mut tables.joins {
+            let right = self.relations().len();
+            self.table(&mut join.relation)?;
+            self.join_constraint(join, first, right)?;
+
+            if std::mem::take(&mut join.global) {
+                self.asof_join(join)?;
+            }
+            if let Some(filter) = as_left_filter(&join.join_operator) {
+                join.join_operator = filter;
+                self.remove_relations(right);
+            } else if let Some(JoinConstraint::Using(names)) =
+                constraint_of(&mut join.join_operator)
+                && let Some(scope) = self.scopes.last_mut()
+            {
+                let names = names.iter_mut().filter_map(single_ident);
+                scope.common.extend(names.map(|name| name.value.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The relations of the innermost scope.
+    pub(super) fn relations(&self) -> &[Relation] {
+        self.scopes.last().map_or(&[], |scope| &scope.relations)
+    }
+
+    /// Removes the relations from `first` on from the innermost scope, and returns their columns.
+    pub(super) fn remove_relations(&mut self, first: usize) -> Vec<String> {
+        let scope = self.scopes.last_mut().into_iter();
+        let removed = scope.flat_map(|scope| scope.relations.split_off(first));
+        removed.flat_map(|relation| relation.columns).collect()
+    }
+
+    /// Adds a table to the innermost scope.
+    pub(super) fn table(&mut self, table: &mut TableFactor) -> Rewritten<()> {
+        if let Some(unnest) = function_as_unnest(table) {
+            *table = unnest;
+        }
+
+        let relation = match table {
+            TableFactor::Table { name, alias, .. } => self.named_table(name, alias),
+            TableFactor::Derived {
+                lateral,
+                subquery,
+                alias,
+                ..
+            } => {
+                // Only a lateral subquery can read the tables before it.
+                let own = self.scopes.pop_if(|_| !*lateral);
+                let columns = self.query(subquery)?;
+                self.scopes.extend(own);
+                Relation::unnamed(columns).aliased(alias.as_ref())
+            }
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias,
+            } => {
+                let first = self.relations().len();
+                self.joined_tables(table_with_joins)?;
+                if alias.is_none() {
+                    return Ok(());
+                }
+                Relation::unnamed(self.remove_relations(first)).aliased(alias.as_ref())
+            }
+            TableFactor::UNNEST {
+                alias,
+                array_exprs,
+                with_ordinality,
+                ..
+            } => {
+                self.expressions(array_exprs, Aliases::None)?;
+                self.unnest(array_exprs, alias, with_ordinality)?;
+                Relation::unnamed(Vec::new()).aliased(alias.as_ref())
+            }
+            TableFactor::Pivot { .. } => self.pivot(table)?,
+            TableFactor::Unpivot { .. } => self.unpivot(table)?,
+            _ => Relation::default(),
+        };
+
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.relations.push(relation);
+        }
+        Ok(())
+    }
+
+    fn named_table(&self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Relation {
+        let Some(name) = single_ident(name) else {
+            return Relation::default();
+        };
+
+        let mut innermost_first = self.ctes.iter().rev();
+        if !innermost_first.any(|cte| respell(name, std::iter::once(&cte.relation.name))) {
+            respell(name, self.views.iter().map(|view| &view.name));
+        }
+
+        let mut ctes = self.ctes.iter();
+        let relation = match ctes.rfind(|cte| cte.relation.name == name.value) {
+            Some(cte) => {
+                if cte.unique_name != name.value {
+                    alias.get_or_insert_with(|| table_alias(&name.value, &[]));
+                    name.value.clone_from(&cte.unique_name);
+                }
+                Some(&cte.relation)
+            }
+            None => self.views.iter().find(|view| view.name == name.value),
+        };
+        let relation = relation.cloned().unwrap_or_default();
+        relation.aliased(alias.as_ref())
+    }
+
+    /// Names the column of a single list as PostgreSQL does, and adds that of `with ordinality`.
+    fn unnest(
+        &mut self,
+        lists: &mut Vec<Expr>,
+        alias: &mut Option<TableAlias>,
+        with_ordinality: &mut bool,
+    ) -> Rewritten<()> {
+        let [list] = lists.as_slice() else {
+            return Ok(());
+        };
+        if alias.is_none() && !*with_ordinality {
+            return Ok(());
+        }
+
+        let alias = alias.get_or_insert_with(|| table_alias(UNNEST, &[]));
+        if alias.columns.is_empty() {
+            alias.columns.push(alias_column(&alias.name.value));
+        }
+
+        if std::mem::take(with_ordinality) {
+            let template = "generate_series(1, cast(array_length($list) as bigint))";
+            let copy = self.expander.duplicate(list)?;
+            let positions = self
+                .expander
+                .expr(template, list.span(), &[("list", &copy)])?;
+            lists.push(positions);
+            if alias.columns.len() == 1 {
+                alias.columns.push(alias_column("ordinality"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The left side of the join has the relations from `first`, and its right side those from `right`.
+    fn join_constraint(&mut self, join: &mut Join, first: usize, right: usize) -> Rewritten<()> {
+        let Some(constraint) = constraint_of(&mut join.join_operator) else {
+            return Ok(());
+        };
+        if let JoinConstraint::On(condition) = constraint {
+            return self.expressions(condition, Aliases::None);
+        }
+
+        let columns = |range: std::ops::Range<usize>| {
+            let relations = self.relations().get(range).unwrap_or_default();
+            relations.iter().flat_map(|relation| &relation.columns)
+        };
+        let (left, right) = (
+            columns(first..right),
+            columns(right..self.relations().len()),
+        );
+
+        if let JoinConstraint::Using(names) = constraint {
+            for name in names.iter_mut().filter_map(single_ident) {
+                respell(name, left.clone());
+            }
+        } else if *constraint == JoinConstraint::Natural {
+            let mut common = Vec::new();
+            for name in left.filter(|name| !name.is_empty()) {
+                let is_common = right.clone().any(|it| it.eq_ignore_ascii_case(name));
+                let name = ObjectName::from(vec![quoted(name)]);
+                if is_common && !common.contains(&name) {
+                    common.push(name);
+                }
+            }
+            if !common.is_empty() {
+                *constraint = JoinConstraint::Using(common);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn constraint_of(operator: &mut JoinOperator) -> Option<&mut JoinConstraint> {
+    use JoinOperator::{
+        Anti, FullOuter, Inner, Join, Left, LeftAnti, LeftOuter, LeftSemi, Right, RightAnti,
+        RightOuter, RightSemi, Semi,
+    };
+    match operator {
+        Join(it) | Inner(it) | Left(it) | LeftOuter(it) | Right(it) | RightOuter(it)
+        | FullOuter(it) | Semi(it) | LeftSemi(it) | RightSemi(it) | Anti(it) | LeftAnti(it)
+        | RightAnti(it) => Some(it),
+        _ => None,
+    }
+}
+
+/// The form that DataFusion knows, if the join only filters its left side.
+fn as_left_filter(operator: &JoinOperator) -> Option<JoinOperator> {
+    use JoinOperator::{Anti, LeftAnti, LeftSemi, Semi};
+    match operator {
+        Semi(constraint) | LeftSemi(constraint) => Some(LeftSemi(constraint.clone())),
+        Anti(constraint) | LeftAnti(constraint) => Some(LeftAnti(constraint.clone())),
+        _ => None,
+    }
+}
+
+/// `generate_series(1, 3)` as `unnest(generate_series(1, 3))`. `None` for other tables.
+fn function_as_unnest(table: &TableFactor) -> Option<TableFactor> {
+    let (name, args, alias, with_ordinality) = match table {
+        TableFactor::Table {
+            name,
+            args: Some(args),
+            alias,
+            with_ordinality,
+            sample: None,
+            ..
+        } => (name, &args.args, alias, with_ordinality),
+        TableFactor::Function {
+            name,
+            args,
+            alias,
+            with_ordinality,
+            ..
+        } => (name, args, alias, with_ordinality),
+        _ => return None,
+    };
+
+    let function = name.to_string().to_lowercase();
+    let args = args.iter().map(|arg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value.clone()),
+        _ => None,
+    });
+    let args: Vec<Expr> = args.collect::<Option<_>>()?;
+    let lists = match function.as_str() {
+        UNNEST => args,
+        known if SET_RETURNING.contains(&known) => vec![call_with(known, name.span(), args)],
+        _ => return None,
+    };
+
+    Some(TableFactor::UNNEST {
+        alias: alias.clone().or_else(|| Some(table_alias(&function, &[]))),
+        array_exprs: lists,
+        with_offset: false,
+        with_offset_alias: None,
+        with_ordinality: *with_ordinality,
+    })
+}
+
+fn alias_column(name: &str) -> TableAliasColumnDef {
+    TableAliasColumnDef {
+        name: quoted(name),
+        data_type: None,
+    }
+}
+
+fn table_alias(name: &str, columns: &[String]) -> TableAlias {
+    TableAlias {
+        explicit: true,
+        name: quoted(name),
+        columns: columns.iter().map(|name| alias_column(name)).collect(),
+        at: None,
+    }
+}
+
+/// `(subquery) as name(columns)`.
+pub(super) fn derived(subquery: Box<Query>, name: &str, columns: &[String]) -> TableFactor {
+    TableFactor::Derived {
+        lateral: false,
+        subquery,
+        alias: Some(table_alias(name, columns)),
+        sample: None,
+    }
+}
+
+/// Replaces the table that a template selects from.
+pub(super) fn replace_source(query: &mut Query, source: TableFactor) {
+    if let SetExpr::Select(select) = &mut *query.body
+        && let Some(from) = select.from.first_mut()
+    {
+        from.relation = source;
+    }
+}
+
+/// Whether a query reads a table with this name.
+pub(super) fn reads(query: &SetExpr, table: &Ident) -> bool {
+    let search = visit_relations(query, |name| match name.0.as_slice() {
+        [only]
+            if only
+                .as_ident()
+                .is_some_and(|it| it.value.eq_ignore_ascii_case(&table.value)) =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    search.is_break()
+}
