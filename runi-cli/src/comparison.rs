@@ -2,18 +2,44 @@
 //! current data if requested.
 
 use crate::cli::GlobalArgs;
+use crate::commands::run::{enforce_shutdown_timeout, interrupt_flag};
 use crate::error::CommandError;
+use crate::render::status::run_name;
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
+use clap::Args;
 use runi_diff::git::GitRepository;
 use runi_diff::{CompareOptions, DiffRequest, LiveDrift, WorkspaceDiff};
-use runi_engine::run::scenario_digest;
+use runi_engine::run::{RunOptions, scenario_digest};
+use runi_engine::runner::IntervalRange;
 use runi_lang::workspace::{FileTree, WorkingCopy, Workspace};
 use runi_model::contract::CompatibilityHistory;
+use runi_model::data_diff::{ChangeThreshold, DataDiff};
+use runi_model::diagnostics::workspace::MISSING_PATH;
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::scalar::{Date, SemanticVersion};
-use std::collections::BTreeMap;
+use runi_test::data_diff::{WorkspaceVersion, compare_versions};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The default number of samples for each kind of difference.
+pub(crate) const SAMPLES: u16 = 3;
+
+/// The flags that `--with-data` enables.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct RowComparisonArgs {
+    /// Fail if more rows of a dataset are added, removed or changed, such as 0 or 2.5%
+    #[arg(long, value_name = "LIMIT", requires = "with_data")]
+    pub max_changed_rows: Option<ChangeThreshold>,
+    /// Sample rows to show for each kind of difference (default: 3)
+    #[arg(long, value_name = "N", requires = "with_data")]
+    pub samples: Option<u16>,
+    /// Interval for scenarios with `@interval`, such as 2026-01-05 (default: the last complete one)
+    #[arg(long, value_name = "TIME", requires = "with_data")]
+    pub start: Option<Interval>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ComparisonOptions {
@@ -21,6 +47,8 @@ pub(crate) struct ComparisonOptions {
     pub history: Option<CompatibilityHistory>,
     /// The environment whose data is queried. Empty for the selected one.
     pub with_data: Option<String>,
+    /// The settings of the data diff, which `with_data` turns on.
+    pub rows: RowComparisonArgs,
     /// Whether the actual columns of sources are compared with their contracts.
     pub live: bool,
     /// The date for `@accept` and deprecations. `None` for today.
@@ -40,6 +68,7 @@ pub(crate) fn compare(
     request: &DiffRequest,
     options: &ComparisonOptions,
     global: &GlobalArgs,
+    shell: &Shell,
 ) -> Result<WorkspaceComparison, CommandError> {
     let root = root(request, global)?;
     let mut pair = request.open(&root)?;
@@ -63,9 +92,17 @@ pub(crate) fn compare(
         } else {
             Some(environment.as_str())
         };
-        let (head, mut pipelines) = valid_pipelines(&pair.head.tree, environment)?;
+        let (mut head, mut pipelines) = valid_pipelines(&pair.head.tree, environment)?;
+        let (mut base, written) = valid_pipelines(&pair.base.tree, environment)?;
+
+        let (old, new) = (
+            runnable(&mut base, &written)?,
+            runnable(&mut head, &pipelines)?,
+        );
+        let versions = [(&base, old.as_slice()), (&head, new.as_slice())];
+        diff.data = Some(compare_rows(versions, &options.rows, &root, global, shell)?);
+
         // The pipelines of the base wrote the current data.
-        let (base, written) = valid_pipelines(&pair.base.tree, environment)?;
         pipelines.extend(written);
         let denies_inference = [&head, &base]
             .iter()
@@ -88,6 +125,62 @@ pub(crate) fn compare(
         workspace: pair.head.manifest.name.clone(),
         prefix,
         version_before: pair.base.manifest.version,
+    })
+}
+
+/// Runs the scenarios that differ between the base and the head, and compares their outputs.
+fn compare_rows(
+    [base, head]: [(&Workspace, &[Pipeline]); 2],
+    args: &RowComparisonArgs,
+    root: &Path,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<DataDiff, CommandError> {
+    let range = IntervalRange {
+        start: args.start,
+        end: args.start,
+    };
+    let now = now();
+    let bind = |pipeline: &Pipeline| -> Result<Pipeline, CommandError> {
+        let intervals = pipeline
+            .interval
+            .map(|unit| range.intervals(unit, pipeline.zone(), now));
+        let interval = intervals.transpose()?.and_then(|all| all.first().copied());
+        Ok(interval.map_or_else(|| pipeline.clone(), |interval| pipeline.during(interval)))
+    };
+    let old: Vec<Pipeline> = base.1.iter().map(bind).collect::<Result<_, _>>()?;
+    let new: Vec<Pipeline> = head.1.iter().map(bind).collect::<Result<_, _>>()?;
+
+    // Handle signals, so that the staged rows are removed.
+    let interrupt = interrupt_flag();
+    enforce_shutdown_timeout(Arc::clone(&interrupt));
+    let version = |workspace, pipelines| WorkspaceVersion {
+        workspace,
+        pipelines,
+        options: RunOptions {
+            interrupt: Arc::clone(&interrupt),
+            ..workspace::run_options(global, workspace, root, pipelines)
+        },
+    };
+
+    let mut announced = BTreeSet::new();
+    let mut announce = |pipeline: &Pipeline| {
+        if announced.insert(pipeline.slug.clone()) {
+            let name = run_name(&pipeline.slug, pipeline.during.as_ref());
+            shell.status(StatusTone::Note, "Running", &name);
+        }
+    };
+    let samples = usize::from(args.samples.unwrap_or(SAMPLES));
+    let diff = compare_versions(
+        &version(base.0, &old),
+        &version(head.0, &new),
+        samples,
+        &mut announce,
+    )?;
+
+    Ok(DataDiff {
+        threshold: args.max_changed_rows,
+        ..diff
     })
 }
 
@@ -169,6 +262,22 @@ fn valid_pipelines(
     workspace.check(workspace::engine)?;
     let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
     Ok((workspace, pipelines))
+}
+
+/// The pipelines that may run. Some errors, such as those of the privacy proof, leave a pipeline.
+fn runnable(
+    workspace: &mut Workspace,
+    pipelines: &[Pipeline],
+) -> Result<Vec<Pipeline>, CommandError> {
+    let report = workspace.check(workspace::engine)?;
+    let errors = report
+        .diagnostics
+        .iter()
+        .filter(|it| it.is_error() && it.code != MISSING_PATH.id);
+    let invalid: BTreeSet<&str> = errors.map(|error| error.span.path.as_str()).collect();
+
+    let is_valid = |pipeline: &&Pipeline| !invalid.contains(pipeline.origin.path.as_str());
+    Ok(pipelines.iter().filter(is_valid).cloned().collect())
 }
 
 /// Today, in UTC.

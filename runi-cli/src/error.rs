@@ -219,6 +219,12 @@ impl From<ImportError> for CommandError {
         match error {
             ImportError::MissingFeature(error) => error.into(),
             ImportError::Sample(error) => error.into(),
+            ImportError::DbtArtifact { .. } => Self::problems(error.to_string())
+                .hint("run `dbt docs generate` in the project")
+                .explained(error.code()),
+            ImportError::DbtAdapter { .. } => Self::problems(error.to_string())
+                .hint("name the closest dialect, such as `--dialect postgres`")
+                .explained(error.code()),
             other => Self::problems(other.to_string()).explained(other.code()),
         }
     }

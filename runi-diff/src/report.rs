@@ -5,6 +5,7 @@ use super::finding::{DiffFinding, FindingDecision};
 use runi_model::compatibility::rules::P001;
 use runi_model::compatibility::{CompatibilityRule, RuleLevel, VersionBump};
 use runi_model::contract::Contract;
+use runi_model::data_diff::DataDiff;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::OLD_VERSION_BROKEN;
 use runi_model::scalar::SemanticVersion;
@@ -105,6 +106,8 @@ pub struct WorkspaceDiff {
     pub items: Vec<ItemDiff>,
     /// Schema drift of sources, populated by [`add_live_drift`](crate::add_live_drift).
     pub drift: Vec<LiveDrift>,
+    /// The differences in rows, if both versions were run.
+    pub data: Option<DataDiff>,
     /// Data that could not be checked, one sentence each: a source without data, an unreadable
     /// file.
     pub unchecked: Vec<String>,
@@ -130,12 +133,13 @@ impl WorkspaceDiff {
             .chain(self.drift.iter().map(LiveDrift::decision))
     }
 
-    /// Whether the command fails: a change or source drift is denied, or the new side does not
-    /// compile.
+    /// Whether the command fails: a change or source drift is denied, too many rows differ, or the new
+    /// side does not compile.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         let has_errors = !self.errors.is_empty() || self.problems.iter().any(Diagnostic::is_error);
         has_errors
+            || self.data.as_ref().is_some_and(DataDiff::is_denied)
             || self
                 .decisions()
                 .any(|decision| decision == FindingDecision::Denied)

@@ -37,6 +37,15 @@ pub enum ImportError {
         /// [`ImportInput::name`](crate::import::ImportInput::name).
         diagnostics: Vec<Diagnostic>,
     },
+    /// A file that dbt writes is missing, invalid or incomplete.
+    #[error("`{}` {problem}", path.display())]
+    DbtArtifact {
+        path: std::path::PathBuf,
+        problem: String,
+    },
+    /// A dbt project was compiled for a warehouse whose SQL dialect is unknown.
+    #[error("the manifest was compiled for the adapter `{adapter}`, whose SQL dialect is unknown")]
+    DbtAdapter { adapter: String },
     /// A sample could not be read.
     #[error(transparent)]
     Sample(#[from] StorageError),
@@ -76,6 +85,7 @@ impl ImportError {
     pub fn code(&self) -> &str {
         let code: &DiagnosticCode = match self {
             Self::Unreadable { .. } | Self::Nothing { .. } => &interop::FOREIGN_UNREADABLE,
+            Self::DbtArtifact { .. } | Self::DbtAdapter { .. } => &interop::DBT_MANIFEST,
             Self::TooLarge { .. } => &interop::FOREIGN_TOO_LARGE,
             Self::Source { diagnostics } => {
                 return diagnostics

@@ -37,6 +37,7 @@
 
 pub mod compatibility;
 pub mod contract;
+pub mod data_diff;
 pub mod data_directory;
 pub mod diagnostic;
 pub mod diagnostics;

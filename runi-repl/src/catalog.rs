@@ -32,12 +32,15 @@ pub struct ReplCatalog {
     pub(crate) options: RunOptions,
 }
 
-#[derive(Debug)]
+/// The kind of a second name for an output.
+pub(crate) const ALIAS: &str = "alias";
+
+#[derive(Debug, Clone)]
 pub(crate) struct CatalogTable {
     /// The index in [`ReplCatalog::pipelines`].
     pub pipeline: usize,
     pub node: PipelineNode,
-    /// `source`, `step` or `output`.
+    /// `source`, `step`, `output` or [`ALIAS`].
     pub kind: &'static str,
     /// For an output, the index of its sink in the scenario.
     pub sink: Option<usize>,
@@ -150,8 +153,24 @@ impl ReplCatalog {
         }
 
         catalog.pipelines.extend(readers);
-        catalog.add(outputs);
+        for (_, name) in catalog.add(outputs) {
+            catalog.add_dataset_name(&name);
+        }
         catalog
+    }
+
+    /// Lets `NAME` stand for the table `out_NAME`, as in other commands, unless it is taken.
+    fn add_dataset_name(&mut self, output: &str) {
+        let (Some(name), Some(table)) = (output.strip_prefix("out_"), self.tables.get(output))
+        else {
+            return;
+        };
+
+        let alias = CatalogTable {
+            kind: ALIAS,
+            ..table.clone()
+        };
+        self.tables.entry(identifier(name)).or_insert(alias);
     }
 
     /// Builds a catalog of the sources of inferred scenarios. A column is sensitive if its name, or

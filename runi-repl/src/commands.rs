@@ -1,6 +1,6 @@
 //! Shell commands, which start with `:`.
 
-use crate::catalog::{CatalogColumns, view};
+use crate::catalog::{ALIAS, CatalogColumns, view};
 use crate::error::ReplError;
 use crate::export::ExportHost;
 use crate::operations::{OPERATIONS, table};
@@ -29,12 +29,14 @@ const MAX_ROWS: usize = 100_000;
 
 fn help() -> String {
     let mut text = "A line is SQL, operations or paths:\n  \
-         select symbol from trades\n  \
+         select symbol from trades;\n  \
          trades | sort -price | take 3\n  \
          events | .items[] | select(.n > 1)\n  \
          large = trades | filter price > 9\n\
          Without a table, a line starts from\n\
-         the last result. In SQL, that is `_`.\n\n\
+         the last result. In SQL, that is `_`.\n\
+         SQL can have several lines, and ends\n\
+         with `;` or an empty line.\n\n\
          Operations:\n"
         .to_owned();
     for (_, example) in OPERATIONS {
@@ -159,7 +161,7 @@ impl ReplSession {
         let tables = catalog
             .tables
             .iter()
-            .filter(|(name, _)| !self.names.contains_key(*name))
+            .filter(|(name, entry)| !self.names.contains_key(*name) && entry.kind != ALIAS)
             .map(|(name, entry)| {
                 let scenario = catalog
                     .pipelines

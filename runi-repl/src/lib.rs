@@ -54,4 +54,4 @@ pub use error::ReplError;
 pub use export::ExportHost;
 pub use rows::PreviewRows;
 pub use session::{ReplOutput, ReplReply, ReplSession, ReplyNote};
-pub use tokens::is_complete;
+pub use tokens::{continues_with, is_complete};

@@ -148,24 +148,35 @@ impl ReplSession {
             deadline: None,
         };
 
-        // Accept these commands without a colon, as other shells do.
-        let word = match line.trim() {
-            word if self.names.contains_key(word)
-                || self.chain.catalog.tables.contains_key(word) =>
-            {
-                None
-            }
-            "exit" | "quit" => Some("quit"),
-            "help" => Some("help"),
-            _ => None,
-        };
-
-        let reply = match word.or(line.trim().strip_prefix(':')) {
-            Some(command) => next.command(command, host, stop)?,
+        let reply = match self.command_in(line) {
+            Some(command) => next.command(&command, host, stop)?,
             None => next.query(line, stop)?,
         };
         *self = next;
         Ok(reply)
+    }
+
+    /// The command of a line, without its colon. Some commands also have the names that other shells
+    /// give them, unless a table has that name.
+    fn command_in(&self, line: &str) -> Option<String> {
+        let line = line.trim();
+        if let Some(command) = line.strip_prefix(':') {
+            return Some(command.to_owned());
+        }
+
+        let words: Vec<&str> = line.trim_end_matches(';').split_whitespace().collect();
+        let (first, arguments) = words.split_first()?;
+        if self.names.contains_key(*first) || self.chain.catalog.tables.contains_key(*first) {
+            return None;
+        }
+
+        match (first.to_lowercase().as_str(), arguments) {
+            ("exit" | "quit", []) => Some("quit".to_owned()),
+            ("help", []) => Some("help".to_owned()),
+            ("show", [what]) if what.eq_ignore_ascii_case("tables") => Some("tables".to_owned()),
+            ("describe" | "desc", [] | [_]) => Some(format!("columns {}", arguments.concat())),
+            _ => None,
+        }
     }
 
     /// The first rows of a line that is being typed. Returns `None` if the line is invalid, reads

@@ -1,6 +1,7 @@
 //! Splits a line into tokens and pipeline stages. Expressions are parsed by the compiler.
 
 use crate::error::ReplError;
+use crate::session::{is_sql, named};
 use runi_model::sql::lexer::{Lexeme, next_lexeme};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,16 +121,98 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     }
 }
 
-/// Whether the input is ready to run. It is incomplete if a bracket is open, or if it ends with `|`
-/// or a comma.
+/// Whether typed input is ready to run. As in `psql`, a SQL statement needs a `;`, for which an empty
+/// line can stand. Other input is incomplete if a bracket is open, or if it ends with `|` or a comma.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
+    let has_empty_line = text.trim_end_matches([' ', '\t']).ends_with('\n');
+    match statement_end(text) {
+        StatementEnd::Reached => true,
+        StatementEnd::Possible | StatementEnd::Missing if has_empty_line => true,
+        StatementEnd::Possible | StatementEnd::Missing => false,
+    }
+}
+
+/// Whether the `next` line of a script belongs to the statement `text`. There, SQL needs no `;`: it
+/// ends before a line that is not indented and does not begin with a clause.
+#[must_use]
+pub fn continues_with(text: &str, next: &str) -> bool {
+    match statement_end(text) {
+        StatementEnd::Reached => false,
+        StatementEnd::Missing => true,
+        StatementEnd::Possible => {
+            let tokens = lex(next);
+            let is_clause = |first: &Token<'_>| {
+                CLAUSES.iter().any(|word| first.is(word)) || matches!(first.text, ";" | ",")
+            };
+            let is_comment = tokens.is_empty() && !next.trim().is_empty();
+            is_comment
+                || tokens
+                    .first()
+                    .is_some_and(|first| is_clause(first) || next.starts_with([' ', '\t']))
+        }
+    }
+}
+
+/// The words that can only continue a SQL statement.
+const CLAUSES: [&str; 21] = [
+    "and",
+    "cross",
+    "except",
+    "fetch",
+    "from",
+    "full",
+    "group",
+    "having",
+    "inner",
+    "intersect",
+    "join",
+    "left",
+    "limit",
+    "offset",
+    "on",
+    "or",
+    "order",
+    "qualify",
+    "right",
+    "union",
+    "where",
+];
+
+enum StatementEnd {
+    Reached,
+    /// The SQL may or may not go on.
+    Possible,
+    Missing,
+}
+
+fn statement_end(text: &str) -> StatementEnd {
     let tokens = lex(text);
-    let continues = tokens
+    let Some(last) = tokens
         .last()
-        .is_some_and(|last| last.is("|") || last.is(","))
-        || tokens.iter().map(Token::depth).sum::<isize>() > 0;
-    !continues || tokens.last().is_some_and(|last| last.kind == Kind::Open)
+        .filter(|last| last.kind != Kind::Open && !last.is(";"))
+    else {
+        return StatementEnd::Reached;
+    };
+    if last.is("|") || last.is(",") || tokens.iter().map(Token::depth).sum::<isize>() > 0 {
+        return StatementEnd::Missing;
+    }
+
+    let (_, query) = named(&tokens);
+    if !is_sql(query) || find(query, "|").next().is_some() {
+        return StatementEnd::Reached;
+    }
+
+    let needs_query = ["union", "intersect", "except"]
+        .iter()
+        .flat_map(|operator| find(query, operator))
+        .count()
+        >= find(query, "select").count();
+    if needs_query {
+        StatementEnd::Missing
+    } else {
+        StatementEnd::Possible
+    }
 }
 
 /// The indexes of a symbol or keyword outside brackets.

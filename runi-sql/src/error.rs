@@ -1,5 +1,6 @@
 //! Errors that occur while SQL is planned or executed.
 
+use crate::FailureSite;
 use runi_io::{BoxedError, ErrorCategory, StorageError, system_cause};
 use runi_plugin::PluginError;
 
@@ -7,8 +8,16 @@ use runi_plugin::PluginError;
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
     /// A `select` failed on the data.
-    #[error("step `{stage}` failed: {message}")]
-    Query { stage: String, message: String },
+    #[error(
+        "step `{stage}` failed: {message}{}",
+        site.as_ref().map(ToString::to_string).unwrap_or_default()
+    )]
+    Query {
+        stage: String,
+        message: String,
+        /// `None` if no single call, cast or operator has failed.
+        site: Option<Box<FailureSite>>,
+    },
 
     #[error(
         "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, \

@@ -296,6 +296,12 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
             let message = other
                 .source()
                 .map_or_else(|| other.strip_backtrace(), ToString::to_string);
+            // DataFusion evaluates the rows of `values` while it plans.
+            if message.contains("before the subquery was executed") {
+                let help = "write each row as a `select`, and combine them with `union all`";
+                return not_allowed("`values` cannot contain a subquery", range, help);
+            }
+
             SqlError {
                 kind: SqlErrorKind::Other,
                 message: clean(&message),

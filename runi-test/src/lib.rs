@@ -28,6 +28,7 @@
 //! |---|---|
 //! | [`suite`], [`case`], [`runs`], [`partition`] | test discovery, execution and sharding |
 //! | [`capture`], [`view`] | runs a pipeline or one step in isolation |
+//! | [`data_diff`] | compares the outputs of two versions on real data |
 //! | [`labels`] | the sensitive columns of a location |
 //! | [`table`], [`diff`], [`report`] | expected rows, their comparison, and the results |
 //! | [`synth`], [`fill`] | generates rows and cells that satisfy a contract |
@@ -37,6 +38,7 @@
 pub mod capture;
 pub mod case;
 pub mod coverage;
+pub mod data_diff;
 pub mod diff;
 mod error;
 mod example;

@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
 
 /// The placeholder for sensitive cells.
-const HIDDEN: &str = "***";
+pub(crate) const HIDDEN: &str = "***";
 /// The label of pipelines built by [`reader_of`]. It is not a valid scenario label.
 const READS_OUTPUT: &str = "reads an output";
 
@@ -92,10 +92,48 @@ pub fn write_arrow(
     }
 }
 
-/// A pipeline whose only node reads the output of a sink of `pipeline`.
+/// The columns of a sink's output whose values must not be shown.
 ///
 /// Masked columns count as sensitive, because the output may predate the mask. So do columns that
 /// another scenario labels, because a sink can name any file, such as a source with personal data.
+pub(crate) fn sensitive_outputs(
+    workspace: &Workspace,
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    options: &RunOptions,
+) -> Result<Vec<String>, EngineError> {
+    let input = pipeline.nodes.get(sink.input.index());
+    let mut sensitive = input.map(|node| node.sensitive.clone()).unwrap_or_default();
+
+    let contracts = sink.contract.iter();
+    sensitive.extend(contracts.flat_map(|binding| binding.contract.sensitive_fields()));
+    let masked = sink.columns.iter().filter(|column| column.mask.is_some());
+    sensitive.extend(masked.map(|column| column.name.clone()));
+
+    let contract = output_contract(sink);
+    sensitive.extend(sensitive_columns(
+        workspace,
+        &sink.location,
+        Some(&contract),
+        options,
+    )?);
+    Ok(sensitive)
+}
+
+fn output_contract(sink: &SinkNode) -> Contract {
+    let columns = sink.columns.iter();
+    let fields = columns.map(|column| Field::new(&column.name, column.ty.clone()));
+
+    // A row that does not fit must not be left out silently.
+    Contract {
+        fields: fields.collect(),
+        on_fail: OnFail::Fail,
+        ..Contract::new(&sink.name)
+    }
+}
+
+/// A pipeline whose only node reads the output of a sink of `pipeline`. Columns with labels or masks
+/// are sensitive.
 ///
 /// # Errors
 /// If the labels of the stored rows cannot be read.
@@ -105,40 +143,8 @@ pub fn reader_of(
     sink: &SinkNode,
     options: &RunOptions,
 ) -> Result<Pipeline, EngineError> {
-    let fields = sink
-        .columns
-        .iter()
-        .map(|column| Field::new(&column.name, column.ty.clone()))
-        .collect();
-    // A row that does not fit must not be left out silently.
-    let mut contract = Contract {
-        fields,
-        on_fail: OnFail::Fail,
-        ..Contract::new(&sink.name)
-    };
-
-    let mut sensitive = pipeline
-        .nodes
-        .get(sink.input.index())
-        .map(|node| node.sensitive.clone())
-        .unwrap_or_default();
-    sensitive.extend(
-        sink.contract
-            .iter()
-            .flat_map(|binding| binding.contract.sensitive_fields()),
-    );
-    sensitive.extend(
-        sink.columns
-            .iter()
-            .filter(|column| column.mask.is_some())
-            .map(|column| column.name.clone()),
-    );
-    sensitive.extend(sensitive_columns(
-        workspace,
-        &sink.location,
-        Some(&contract),
-        options,
-    )?);
+    let mut contract = output_contract(sink);
+    let sensitive = sensitive_outputs(workspace, pipeline, sink, options)?;
 
     // Labels stop source errors from quoting the header, which may be a data row.
     for field in contract

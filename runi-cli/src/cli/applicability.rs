@@ -48,7 +48,6 @@ const GLOBAL_FLAGS: &[(&str, &[&str])] = &[
     ("dashboard", &["--env", "--var"]),
     ("diff", &["--env"]),
     ("fix", &["--env", "--var"]),
-    ("import dbt", &["--var"]),
     ("job", &["--env", "--var"]),
     ("lineage", &["--env", "--var"]),
     ("ls", &["--env", "--var"]),

@@ -13,7 +13,7 @@ use clap::Args;
 use runi_api::v1::Plan;
 use runi_diff::render::{MarkdownOptions, github, json, markdown, sarif};
 use runi_diff::{DiffRequest, WorkspaceDiff};
-use runi_lang::workspace::CheckReport;
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::render;
 use runi_state as state;
 use runi_test::report::TestResult;
@@ -31,7 +31,8 @@ Exit codes: 0 success, 1 an error, a failed test or a denied change.
 
 Examples:
   runi ci
-  runi ci --base origin/main --out report")]
+  runi ci --base origin/main --out report
+  runi ci --properties --with-data --max-changed-rows 5%")]
 pub(crate) struct CiArgs {
     /// Revision to compare with (default: merge base of HEAD and the default branch)
     #[arg(long, value_name = "REF")]
@@ -42,6 +43,14 @@ pub(crate) struct CiArgs {
     /// Base URL of files in the new version, for links in the comment
     #[arg(long, value_name = "URL")]
     pub blob_url: Option<String>,
+    /// Also run property tests on synthetic rows
+    #[arg(long)]
+    pub properties: bool,
+    /// Also run both versions on an environment's data, and compare their rows
+    #[arg(long, value_name = "ENV", num_args = 0..=1, default_missing_value = "")]
+    pub with_data: Option<String>,
+    #[command(flatten)]
+    pub rows: comparison::RowComparisonArgs,
     /// Also show what `runi apply` would change in the cluster
     #[arg(long)]
     pub plan: bool,
@@ -54,26 +63,8 @@ pub(super) fn exec(
 ) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     let root = workspace::root(global)?;
-    // With errors, results of tests would not be reliable.
-    let tests = if report.has_errors() {
-        Vec::new()
-    } else {
-        let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
-        TestSuite {
-            workspace: &workspace,
-            pipelines: &pipelines,
-            engine: &*workspace::engine(),
-            root: &root,
-        }
-        .run(&TestSelection::default())
-    };
-    // Compare the working copy, which is also what is checked and tested.
-    let request = args
-        .base
-        .as_ref()
-        .map_or(DiffRequest::Branch, |base| DiffRequest::Since(base.clone()));
-    let diff = comparison::compare(&request, &comparison::ComparisonOptions::default(), global)
-        .map(|comparison| comparison.diff);
+    let tests = run_tests(args, &workspace, &report, &root)?;
+    let diff = compare(args, global, shell);
 
     // On GitHub, paths are relative to the repository.
     let prefix = comparison::prefix(&root);
@@ -150,6 +141,46 @@ pub(super) fn exec(
         Exit::Ok if failed => Exit::Problems,
         exit => exit,
     })
+}
+
+fn run_tests(
+    args: &CiArgs,
+    workspace: &Workspace,
+    report: &CheckReport,
+    root: &Path,
+) -> Result<Vec<TestResult>, CommandError> {
+    // With errors, results of tests would not be reliable.
+    if report.has_errors() {
+        return Ok(Vec::new());
+    }
+
+    let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
+    let suite = TestSuite {
+        workspace,
+        pipelines: &pipelines,
+        engine: &*workspace::engine(),
+        root,
+    };
+    let properties = args.properties.then_some(super::test::DEFAULT_PROPERTIES);
+    Ok(suite.run(&TestSelection::default().with_properties(properties)))
+}
+
+/// Compares the working copy, which is also what is checked and tested.
+fn compare(
+    args: &CiArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<WorkspaceDiff, CommandError> {
+    let request = args
+        .base
+        .clone()
+        .map_or(DiffRequest::Branch, DiffRequest::Since);
+    let options = comparison::ComparisonOptions {
+        with_data: args.with_data.clone(),
+        rows: args.rows.clone(),
+        ..comparison::ComparisonOptions::default()
+    };
+    Ok(comparison::compare(&request, &options, global, shell)?.diff)
 }
 
 /// Plans the deployment. A review must not depend on the cluster, so the caller reports an error

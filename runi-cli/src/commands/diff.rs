@@ -1,7 +1,7 @@
 //! `runi diff`: compares two versions.
 
 use crate::cli::GlobalArgs;
-use crate::comparison::{self, WorkspaceComparison};
+use crate::comparison::{self, RowComparisonArgs, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
 use crate::shell::{Shell, StatusTone};
@@ -24,6 +24,7 @@ Examples:
   runi diff main..HEAD --format markdown > comment.md
   runi diff --staged --exit-on denied
   runi diff old/orders.contract new/orders.contract
+  runi diff --with-data --max-changed-rows 5%
   runi diff --with-data prod --live")]
 pub(crate) struct DiffArgs {
     /// BASE, BASE..HEAD, BASE...HEAD, or two directories or contract files
@@ -39,9 +40,11 @@ pub(crate) struct DiffArgs {
     /// (default: @compatibility of each contract)
     #[arg(long, value_name = "HISTORY")]
     pub history: Option<CompatibilityHistory>,
-    /// Count the rows in an environment's current data that violate a stricter rule
+    /// Run both versions on an environment's data, and compare their rows
     #[arg(long, value_name = "ENV", num_args = 0..=1, default_missing_value = "")]
     pub with_data: Option<String>,
+    #[command(flatten)]
+    pub rows: RowComparisonArgs,
     /// Compare the actual columns of every source with its contract
     #[arg(long)]
     pub live: bool,
@@ -94,6 +97,7 @@ pub(super) fn exec(
     let options = comparison::ComparisonOptions {
         history: args.history.clone(),
         with_data: args.with_data.clone(),
+        rows: args.rows.clone(),
         live: args.live,
         today: args.today,
     };
@@ -102,12 +106,14 @@ pub(super) fn exec(
         workspace,
         prefix,
         ..
-    } = comparison::compare(&request, &options, global)?;
+    } = comparison::compare(&request, &options, global, shell)?;
 
     match args.format {
         DiffFormat::Human => {
             shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0));
-            let tone = match (diff.is_denied(), diff.uncompared().is_empty()) {
+            let is_complete = diff.uncompared().is_empty()
+                && diff.data.iter().all(|data| data.uncompared.is_empty());
+            let tone = match (diff.is_denied(), is_complete) {
                 (true, _) => StatusTone::Bad,
                 (false, false) => StatusTone::Warn,
                 (false, true) => StatusTone::Good,

@@ -53,6 +53,9 @@ pub(crate) fn summary(
                     plural(counts.uncompared as u64, "file")
                 );
             }
+            if let Some(data) = &diff.data {
+                let _ = write!(out, "\ndata: {}", super::diff::data_summary(data));
+            }
         }
         Err(error) => {
             let _ = write!(out, "diff: failed, {}", error.message);

@@ -1,432 +1,596 @@
-//! `runi import dbt`. `tests/oracles/dbt` compares the rows of `fixtures/dbt` with those of dbt
-//! itself.
+//! `runi import dbt`, on manifests that the tests write. `tests/oracles/dbt` imports what dbt itself
+//! compiles, and compares the rows.
 
 use crate::support::Space;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-fn project(files: &[(&str, &str)]) -> Space {
-    let space = Space::empty();
-    space.write("p/dbt_project.yml", "name: p\n");
-    files
-        .iter()
-        .for_each(|(path, text)| space.write(&format!("p/{path}"), text));
-    space
+/// A compiled dbt project in the directory `p`. Its tables are in `wh.main`.
+struct DbtProject {
+    space: Space,
+    adapter: &'static str,
+    nodes: Map<String, Value>,
+    sources: Map<String, Value>,
+    catalog: Map<String, Value>,
+    unit_tests: Map<String, Value>,
 }
 
-/// The lines of the report.
-fn import(space: &Space, more: &[&str], exit: i32) -> String {
-    space
-        .runi(&[&["import", "dbt", "p"], more].concat())
-        .exits(exit)
-        .stdout
+impl DbtProject {
+    fn new() -> Self {
+        let space = Space::empty();
+        space.write("p/dbt_project.yml", "name: p\nprofile: p\n");
+        Self {
+            space,
+            adapter: "duckdb",
+            nodes: Map::new(),
+            sources: Map::new(),
+            catalog: Map::new(),
+            unit_tests: Map::new(),
+        }
+    }
+
+    /// Adds a node for the file at `path`. The keys of `more` replace the defaults.
+    fn node(&mut self, kind: &str, path: &str, more: Value) -> &mut Self {
+        let (stem, _) = path.rsplit_once('.').unwrap();
+        let mut fqn: Vec<&str> = stem.split('/').collect();
+        fqn[0] = "p";
+        let name = more["name"].as_str().unwrap_or(fqn.last().unwrap());
+
+        let mut node = json!({
+            "unique_id": format!("{kind}.p.{name}"), "resource_type": kind, "package_name": "p",
+            "name": name, "alias": name, "fqn": fqn, "original_file_path": path,
+            "database": "wh", "schema": "main", "relation_name": format!("wh.main.{name}"),
+        });
+        let fields = node.as_object_mut().unwrap();
+        fields.extend(more.as_object().unwrap().clone());
+
+        let section = if kind == "source" {
+            &mut self.sources
+        } else {
+            &mut self.nodes
+        };
+        section.insert(node["unique_id"].as_str().unwrap().to_owned(), node);
+        self
+    }
+
+    fn seed(&mut self, name: &str, csv: &str) -> &mut Self {
+        let path = format!("seeds/{name}.csv");
+        self.space.write(&format!("p/{path}"), csv);
+        self.node("seed", &path, json!({}))
+    }
+
+    fn model(&mut self, name: &str, sql: &str) -> &mut Self {
+        self.model_with(name, sql, json!({}))
+    }
+
+    fn model_with(&mut self, name: &str, sql: &str, mut more: Value) -> &mut Self {
+        let path = format!("models/{name}.sql");
+        let fields = more.as_object_mut().unwrap();
+        fields.entry("raw_code").or_insert(sql.into());
+        fields.entry("compiled_code").or_insert(sql.into());
+
+        self.space
+            .write(&format!("p/{path}"), more["raw_code"].as_str().unwrap());
+        self.node("model", &path, more)
+    }
+
+    fn source(&mut self, name: &str, mut more: Value) -> &mut Self {
+        more["name"] = name.into();
+        more["source_name"] = "raw".into();
+        more["unique_id"] = format!("source.p.raw.{name}").into();
+        self.node("source", "models/sources.yml", more)
+    }
+
+    /// Adds one of dbt's generic tests on the column `n` of the seed `s`.
+    fn test(&mut self, name: &str, sql: &str, config: Value) -> &mut Self {
+        let kwargs = json!({"column_name": "n", "model": "{{ get_where_subquery(ref('s')) }}"});
+        let test = json!({
+            "name": format!("{name}_s_n"), "compiled_code": sql, "config": config,
+            "test_metadata": {"name": name, "kwargs": kwargs},
+            "depends_on": {"macros": [format!("macro.dbt.test_{name}")], "nodes": ["seed.p.s"]},
+        });
+        self.node("test", "seeds/s.yml", test)
+    }
+
+    /// Records the columns that the table of a node has in the warehouse.
+    fn table(&mut self, unique_id: &str, columns: &[(&str, &str)]) -> &mut Self {
+        let column = |(index, (name, ty)): (usize, &(&str, &str))| {
+            (
+                (*name).to_owned(),
+                json!({"name": name, "type": ty, "index": index}),
+            )
+        };
+        let columns: Map<String, Value> = columns.iter().enumerate().map(column).collect();
+        self.catalog
+            .insert(unique_id.to_owned(), json!({"columns": columns}));
+        self
+    }
+
+    fn compile(&self) -> &Space {
+        let manifest = json!({
+            "metadata": {
+                "dbt_schema_version": "https://schemas.getdbt.com/dbt/manifest/v12.json",
+                "project_name": "p", "adapter_type": self.adapter, "invocation_id": "1",
+            },
+            "nodes": self.nodes, "sources": self.sources, "unit_tests": self.unit_tests,
+        });
+        self.space
+            .write("p/target/manifest.json", manifest.to_string());
+        self.space.write(
+            "p/target/catalog.json",
+            json!({"nodes": self.catalog}).to_string(),
+        );
+        &self.space
+    }
+
+    /// Imports the project into the root of its space, and returns the report.
+    fn import(&self, exit: i32) -> String {
+        self.compile()
+            .runi(&["import", "dbt", "p"])
+            .exits(exit)
+            .stdout
+    }
+
+    /// Runs the workspace, and returns the rows of a dataset.
+    fn rows(&self, dataset: &str) -> Value {
+        self.space.runi(&["run"]).exits(0);
+        let args = ["show", dataset, "--output", "--format", "json"];
+        self.space.runi(&args).exits(0).json()
+    }
 }
 
 fn assert_lines(report: &str, wanted: &[(&str, &str)]) {
     for (start, part) in wanted {
-        assert!(
-            report
-                .lines()
-                .any(|line| line.starts_with(start) && line.contains(part)),
-            "{start} … {part}\n{report}"
-        );
+        let is_found = report
+            .lines()
+            .any(|line| line.starts_with(start) && line.contains(part));
+        assert!(is_found, "{start} … {part}\n{report}");
     }
 }
 
 #[test]
-fn a_project_becomes_a_formatted_workspace() {
-    let space = Space::fixture("dbt");
-    let done = space
-        .runi(&["import", "dbt", "."])
-        .exits(0)
-        .stderr_has(&["7 models, 2 seeds, 1 snapshot, 8 tests, 1 unit test"]);
-    let files = [
-        "contracts/staging/stg_sales.contract",
-        "features/staging/stg_sales.dsl",
-        "contracts/buyers.contract",
-        "features/buyers.dsl",
-        "features/order.dsl",
-    ];
-    test_support::assert_snapshot!(
-        done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n")
-    );
-    assert!(
-        space
-            .text("features/tests/no_sale_before_joining.dsl")
-            .starts_with("# Imported from tests/no_sale_before_joining.sql")
-    );
-    space.runi(&["fmt", "--check"]).exits(0);
-    space.runi(&["test"]).exits(0).stderr_has(&["1 passed"]);
+fn models_keep_their_names_folders_and_comments() {
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "n\n1\n")
+        .model(
+            "shop_raw/stg_shop__items",
+            "select n -- the count\nfrom \"wh\".\"main\".\"s\"",
+        )
+        .model(
+            "input",
+            "select wh.main.stg_shop__items.n from wh.main.stg_shop__items",
+        )
+        .model_with(
+            "orders",
+            "select input.* from main.input",
+            json!({"alias": "fct"}),
+        )
+        .model("last", "select fct.n, null as nothing from wh.main.fct");
+
+    project.import(0);
+
+    let feature = project.space.text("features/shop_raw/stg_shop__items.dsl");
+    assert!(feature.contains("select n -- the count\n"), "{feature}");
+    assert!(feature.ends_with("from s\n  @sink\n"), "{feature}");
+    assert_eq!(project.rows("last"), json!([{"n": 1, "nothing": null}]));
+    assert!(project.space.exists("out/stg_shop__items.parquet"));
+    project.space.runi(&["fmt", "--check"]).exits(0);
+}
+
+#[test]
+fn models_of_packages_and_ephemeral_models_are_read_by_name() {
+    let cte = " __dbt__cte__shared as (\nselect 1 as id\n)";
+    let injected = json!({"extra_ctes": [{"sql": cte}]});
+    let mut project = DbtProject::new();
+    project
+        .node(
+            "model",
+            "models/shared.sql",
+            json!({
+                "package_name": "lib", "fqn": ["lib", "shared"], "compiled_code": "select 1 as id",
+                "config": {"materialized": "ephemeral"},
+            }),
+        )
+        .model_with(
+            "a",
+            &format!("with{cte} select * from __dbt__cte__shared"),
+            injected.clone(),
+        )
+        .model_with(
+            "b",
+            &format!("with {cte}, own as (select * from __dbt__cte__shared) select * from own"),
+            injected,
+        );
+
+    project.import(0);
+
+    assert!(project.space.exists("features/lib/shared.dsl"));
+    for model in ["a", "b"] {
+        let feature = project.space.text(&format!("features/{model}.dsl"));
+        assert!(!feature.contains("select 1"), "{feature}");
+        assert_eq!(project.rows(model), json!([{"id": 1}]));
+    }
 }
 
 #[test]
 fn each_dialect_keeps_its_meaning() {
-    let common = "select n / 2 as half, cast(n / 2.8 as bigint) as whole, concat('a', t) as joined, greatest(n, m) as most, \
-                  row_number() over (order by m desc) as down, row_number() over (order by m) as up, \
-                  {{ dbt.dateadd('month', 1, 'day') }} as later from {{ ref('s') }} order by n limit 1";
     let (day, time) = ("2024-02-29", "2024-02-29T00:00:00");
-    for (dialect, expected) in [
-        ("duckdb", json!([3.5, 2, "a", 7, 2, 2, time])),
-        ("postgres", json!([3, 3, "a", 7, 1, 2, time])),
-        ("snowflake", json!([3.5, 3, null, null, 1, 2, day])),
-        ("bigquery", json!([3.5, 3, null, null, 2, 1, time])),
+    for (adapter, later, expected) in [
+        (
+            "duckdb",
+            "day + n * interval 1 month",
+            json!([3.5, 2, "a", 7, 2, 2, "2024-08-31T00:00:00"]),
+        ),
+        (
+            "postgres",
+            "day + interval '1 month'",
+            json!([3, 3, "a", 7, 1, 2, time]),
+        ),
+        (
+            "snowflake",
+            "dateadd(month, 1, day)",
+            json!([3.5, 3, null, null, 1, 2, day]),
+        ),
+        (
+            "bigquery",
+            "date_add(day, interval 1 month)",
+            json!([3.5, 3, null, null, 2, 1, day]),
+        ),
     ] {
-        let space = project(&[
-            (
-                "seeds/s.csv",
-                "n,m,t,day\n7,,,2024-01-31\n8,1,x,2024-01-01\n",
-            ),
-            ("models/m.sql", common),
-        ]);
-        import(&space, &["--dialect", dialect], 0);
-        space.replace("features/m.dsl", "@sink", "@sink(m, type=csv)");
-        space.runi(&["run"]).exits(0);
-        let cell = |text: &str| {
+        let sql = format!(
+            "select n / 2 as half, cast(n / 2.8 as bigint) as whole, concat('a', t) as joined, \
+             greatest(n, m) as most, row_number() over (order by m desc) as down, \
+             row_number() over (order by m) as up, {later} as later from wh.main.s order by n limit 1"
+        );
+        let mut project = DbtProject::new();
+        project.adapter = adapter;
+        project
+            .seed("s", "n,m,t,day\n7,,,2024-01-31\n8,1,x,2024-01-01\n")
+            .model("m", &sql);
+
+        project.import(0);
+
+        let cell = |value: &Value| {
+            let text = value.to_string().replace('"', "");
             text.parse::<f64>()
-                .map_or_else(|_| text.replace("null", ""), |number| number.to_string())
+                .map_or(text, |number| number.to_string())
         };
-        let found: Vec<String> = space
-            .text("out/m.csv")
-            .lines()
-            .nth(1)
-            .unwrap()
-            .split(',')
-            .map(cell)
-            .collect();
-        let expected: Vec<String> = expected
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|value| cell(value.to_string().trim_matches('"')))
-            .collect();
-        assert_eq!(found, expected, "{dialect}");
+        let rows = project.rows("m");
+        let found: Vec<String> = rows[0].as_object().unwrap().values().map(cell).collect();
+        let expected: Vec<String> = expected.as_array().unwrap().iter().map(cell).collect();
+        assert_eq!(found, expected, "{adapter}");
     }
 }
 
 #[test]
-fn a_failed_test_fails_the_run() {
-    let tests = "seeds:\n- name: s\n  columns:\n  - name: n\n    tests:\n    - dbt_utils.accepted_range: {max_value: 5}\n";
-    let space = project(&[
-        ("seeds/s.csv", "n\n1\n9\n"),
-        ("seeds/s.yml", tests),
-        (
-            "tests/odd.sql",
-            "select * from {{ ref('s') }} where n % 2 = 1",
-        ),
-    ]);
-    import(&space, &[], 0);
-    space.runi(&["run"]).exits(1);
-    assert!(!space.exists("out/s.parquet"));
-    space.write("data/s.csv", "n\n1\n");
-    space
-        .runi(&["run"])
-        .exits(1)
-        .stdout_has(&["the test finds no rows"]);
-    space.write("data/s.csv", "n\n2\n");
-    space.runi(&["run"]).exits(0);
+fn recursion_and_table_functions_are_translated() {
+    let mut project = DbtProject::new();
+    project.model(
+        "m",
+        "with recursive r(n) as (select 8 union all select n - 3 from r where n > 3)\n\
+         select sum(n / k) as total from r cross join generate_series(2, 2) as g(k)",
+    );
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"total": 7.5}]));
 }
 
 #[test]
-fn the_macros_of_packages_are_used() {
-    let model = "select {{ dbt_utils.star(ref('s'), except=['B']) }}, {{ dbt_utils.generate_surrogate_key(['a', 'b']) }} as id,\n\
-                 {{ dbt_utils.safe_divide('a', 0) }} as share, {{ own.twice(var('n')) }} as twice from {{ ref('s') }}";
-    let space = project(&[
-        ("seeds/s.csv", "a,b\n1,x\n"),
-        ("models/m.sql", model),
-        ("dbt_packages/any/dbt_project.yml", "name: own\n"),
-        (
-            "dbt_packages/any/macros/m.sql",
-            "{% macro twice(n) %}{{ return(n * 2) }}{% endmacro %}",
-        ),
-    ]);
-    import(&space, &["--var", "n=21"], 0);
-    space.runi(&["run"]).exits(0);
-    space
-        .runi(&["show", "m", "--output"])
+fn a_seed_has_the_values_that_the_warehouse_stores() {
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "ID,price,paid,code\n2.0,1.2346,t,007\n")
+        .table(
+            "seed.p.s",
+            &[
+                ("ID", "INTEGER"),
+                ("price", "DECIMAL(18,3)"),
+                ("paid", "BOOLEAN"),
+                ("code", "VARCHAR"),
+            ],
+        );
+
+    project.import(0);
+
+    assert_eq!(
+        project.space.text("data/s.csv"),
+        "id,price,paid,code\n2,1.235,true,007\n"
+    );
+    project.space.runi(&["run"]).exits(0);
+}
+
+#[test]
+fn tests_become_rules_or_scenarios() {
+    let odd = "select * from wh.main.s where n % 2 = 1";
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "n\n1\n")
+        .test("unique", "", json!({}))
+        .test(
+            "not_null",
+            odd,
+            json!({"where": "n > 0", "error_if": "> 1"}),
+        );
+
+    project.import(0);
+
+    let space = &project.space;
+    assert!(space.text("contracts/seeds/s.contract").contains("@unique"));
+    for (rows, exit) in [("2\n2\n", 1), ("1\n2\n", 0), ("1\n3\n", 1)] {
+        space.write("data/s.csv", format!("n\n{rows}"));
+        space.runi(&["run"]).exits(exit);
+    }
+}
+
+#[test]
+fn a_unit_test_becomes_an_example() {
+    let mut project = DbtProject::new();
+    let depends_on = json!({"depends_on": {"nodes": ["seed.p.s"]}});
+    project
+        .seed("s", "n\n1\n")
+        .model_with("m", "select n * 2 as twice from wh.main.s", depends_on);
+    let unit = json!({
+        "name": "doubles", "package_name": "p", "depends_on": {"nodes": ["model.p.m"]},
+        "given": [{"input": "ref('s')", "rows": [{"n": 4}]}], "expect": {"rows": [{"twice": 8}]},
+    });
+    project
+        .unit_tests
+        .insert("unit_test.p.m.doubles".to_owned(), unit);
+
+    project.import(0);
+
+    project
+        .space
+        .runi(&["test"])
         .exits(0)
-        .stdout_has(&["951ebf3d84016150c6241fb72a055f79", "42"]);
-    space.runi(&["contract", "gen", "--sink", "m"]).exits(0);
-    assert!(!space.text("contracts/m.contract").contains("  b "));
+        .stderr_has(&["1 passed"]);
+    project.space.replace("features/m.dsl", "n * 2", "n * 3");
+    project.space.runi(&["test"]).exits(1);
 }
 
 #[test]
 fn a_model_has_a_contract_only_if_dbt_declares_something_about_it() {
-    let properties = "models:
-- {name: enforced, config: {contract: {enforced: true}}}
-- {name: described, columns: [{name: n, description: A number.}]}
-- {name: tested, columns: [{name: n, tests: [relationships: {to: ref('referred'), field: n}]}]}
-";
-    let copy = "select * from {{ ref('plain_copy') }}";
-    let space = project(&[
-        ("seeds/s.csv", "n\n1\n"),
-        ("models/properties.yml", properties),
-        ("models/plain_copy.sql", "select * from {{ ref('s') }}"),
-        ("models/enforced.sql", copy),
-        ("models/described.sql", copy),
-        ("models/tested.sql", copy),
-        ("models/referred.sql", copy),
-    ]);
+    let copy = "select * from wh.main.s";
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "n\n1\n")
+        .model("plain_copy", copy)
+        .model_with(
+            "enforced",
+            copy,
+            json!({"config": {"contract": {"enforced": true}}}),
+        )
+        .model_with(
+            "described",
+            copy,
+            json!({"columns": {"n": {"name": "n", "description": "A count."}}}),
+        );
 
-    import(&space, &[], 0);
+    project.import(0);
 
-    for model in ["enforced", "described", "tested", "referred"] {
-        let path = format!("contracts/{model}.contract");
-        assert!(space.exists(&path), "{path}");
-    }
-    assert!(!space.exists("contracts/plain_copy.contract"));
+    assert!(project.space.exists("contracts/enforced.contract"));
     assert!(
-        space
-            .text("features/plain_copy.dsl")
-            .ends_with("Scenario: plain_copy\n  @do   select * from s\n  @sink\n")
+        project
+            .space
+            .text("contracts/described.contract")
+            .contains("A count.")
     );
-    space.runi(&["run"]).exits(0);
+    assert!(!project.space.exists("contracts/plain_copy.contract"));
 }
 
 #[test]
-fn models_named_like_keywords_can_be_read() {
-    let space = project(&[
-        ("models/input.sql", "select 1 as n"),
-        ("models/query.sql", "select * from {{ ref('input') }}"),
-        ("models/m.sql", "select * from {{ ref('query') }}"),
-    ]);
+fn an_incremental_model_computes_all_rows() {
+    let incremental = |block: &str| {
+        json!({
+            "raw_code": format!("select n from {{{{ ref('s') }}}}\n{{% if is_incremental() %}}{block}{{% endif %}}"),
+            "config": {"materialized": "incremental", "unique_key": "n"},
+            "depends_on": {"nodes": ["seed.p.s"]},
+        })
+    };
+    let mut project = DbtProject::new();
+    project.seed("s", "n\n1\n").model_with(
+        "m",
+        "select n from wh.main.s\nwhere n > (select max(n) from wh.main.m)",
+        incremental("where n > (select max(n) from {{ this }})"),
+    );
+    project.import(0);
+    assert_eq!(project.rows("m"), json!([{"n": 1}]));
+    assert!(project.space.text("features/m.dsl").contains("mode=merge"));
 
-    import(&space, &[], 0);
+    let mut unclear = DbtProject::new();
+    unclear.seed("s", "n\n1\n").model_with(
+        "m",
+        "select n from wh.main.s\nwhere n > 0",
+        incremental("where n > 5{% else %}where n > 0"),
+    );
+    let space = unclear.compile();
+    let dry_run = || space.runi(&["import", "dbt", "p", "--dry-run"]);
+    dry_run()
+        .exits(1)
+        .stdout_has(&["p/models/m.sql:2", "dbt compile --full-refresh"]);
 
-    space.runi(&["run"]).exits(0);
+    for (invocation, exit) in [("0", 1), ("1", 0)] {
+        let results =
+            json!({"metadata": {"invocation_id": invocation}, "args": {"full_refresh": true}});
+        space.write("p/target/run_results.json", results.to_string());
+        dry_run().exits(exit);
+    }
 }
 
 #[test]
-fn everything_that_is_left_out_has_a_line_and_a_reason() {
-    let macros = "{% macro again(n) %}\n{{ again(n) }}{% endmacro %}\n\
-                  {% macro wide(n) %}{% if n > 0 %}{{ wide(n - 1) }}{{ wide(n - 1) }}{% endif %}{% endmacro %}";
-    let space = project(&[
-        ("macros/m.sql", macros),
-        ("models/deep.sql", "select\n{{ again(1) }}"),
-        ("models/wide.sql", "select 1 as a {{ wide(30) }}"),
-        (
-            "models/itself.sql",
-            "{% set ns = namespace() %}{% for i in range(99) %}{% set ns.x = ns %}{% endfor %}{{ ns }}",
-        ),
-        (
-            "models/chain.sql",
-            &format!("select {}1 as a", "1+".repeat(5000)),
-        ),
-        ("models/a.sql", "select *\nfrom {{ ref('b') }}"),
-        ("models/b.sql", "select * from {{ ref('a') }}"),
-        ("models/secret.sql", "select '{{ env_var(\"PATH\") }}' as a"),
-        (
-            "models/asks.sql",
-            "\n\n{% set rows = run_query('select 1') %}select 1 as a",
-        ),
-        ("models/unknown.sql", "select 1 as a,\n  levitate(2) as b"),
-        ("models/after.sql", "select *\n\nfrom {{ ref('unknown') }}"),
-        ("models/two.sql", "select 1 as a; drop table b"),
-        ("models/direct.sql", "select *\nfrom raw.orders"),
-        ("models/snake.py", "def model(dbt, session): pass"),
-        (
-            "models/select.sql",
-            "{{ config(post_hook='grant') }} select 1 as \"from\", '{{ env_var(\"PATH\", \"none\") }}' as a",
-        ),
-        ("models/broken.yml", "models:\n  - name: a\n   x: ["),
-        (
-            "models/more.yml",
-            "models:\n- name: after\n  columns:\n  - name: a\n    tests: [unique]\nmetrics:\n- name: sales\n",
-        ),
-    ]);
-    space.write("outside/leak.sql", "select 1 as leak");
-    space.write(
-        "p/dbt_project.yml",
-        "name: p\nmodel-paths: [models, ../outside]\n",
-    );
-    let report = import(&space, &[], 1);
+fn a_model_that_cannot_be_translated_becomes_a_source() {
+    let after = |upstream: &str| json!({"depends_on": {"nodes": [format!("model.p.{upstream}")]}});
+    let mut project = DbtProject::new();
+    project.adapter = "postgres";
+    project
+        .model_with(
+            "snake",
+            "def model(dbt, session): pass",
+            json!({"language": "python"}),
+        )
+        .table("model.p.snake", &[("n", "integer")])
+        .model_with("a", "select n + 1 as n from wh.main.snake", after("snake"))
+        .model_with("b", "select * from wh.main.a", after("a"))
+        .model("odd", "select 1 as a,\n  levitate(2) as b")
+        .model_with("lost", "select *\n\nfrom wh.main.odd", after("odd"));
+
+    let report = project.import(1);
+
     assert_lines(
         &report,
         &[
             (
-                "p/models/deep.sql:2: not imported",
-                "levels deep (in `again`, macros/m.sql:2)",
+                "p/models/snake.sql:1: not imported",
+                "read the table that dbt builds",
             ),
-            ("p/models/wide.sql:1: not imported", "too much work"),
-            ("p/models/itself.sql:1: not imported", "nested too deeply"),
+            ("p/models/odd.sql:2: not imported", "levitate"),
+            ("p/models/lost.sql:3: not imported", "needs the model `odd`"),
+        ],
+    );
+    let (_, causes) = report.split_once("What blocks the most models:\n").unwrap();
+    let causes: Vec<&str> = causes.lines().map(str::trim).collect();
+    assert!(
+        causes[0].starts_with("3 models  it is written in Python"),
+        "{report}"
+    );
+    assert!(
+        causes[1].starts_with("2 models") && causes.len() == 2,
+        "{report}"
+    );
+
+    let feature = project.space.text("features/a.dsl");
+    assert!(feature.contains("type=postgres, connection=warehouse, table=\"main.snake\""));
+    assert!(project.space.exists("features/b.dsl"));
+    project.space.runi(&["check"]).exits(0);
+}
+
+#[test]
+fn everything_that_is_left_out_has_a_line_and_a_reason() {
+    let mut project = DbtProject::new();
+    project
+        .model("chain", &format!("select {}1 as a", "1+".repeat(5000)))
+        .model("a", "select *\nfrom wh.main.b")
+        .model("b", "select * from wh.main.a")
+        .model("two", "select 1 as a; drop table b")
+        .model("direct", "select *\nfrom raw.orders")
+        .model_with("skipped", "select 1 as a", json!({"compiled_code": null}))
+        .model_with(
+            "select",
+            "select 1 as \"from\"",
+            json!({"unrendered_config": {"post-hook": ["grant"]}}),
+        )
+        .model_with(
+            "dated",
+            "select '2026' as a",
+            json!({"raw_code": "select\n'{{ run_started_at }}' as a"}),
+        )
+        .model("edited", "select 1 as a")
+        .seed("twins", "id,ID\n1,2\n")
+        .source("vague", json!({}))
+        .model("reader", "select * from wh.main.vague");
+    project.space.write("p/models/edited.sql", "select 2 as a");
+    project.space.write("p/models/added.sql", "select 2 as a");
+
+    assert_lines(
+        &project.import(1),
+        &[
             ("p/models/chain.sql:1: not imported", "too large"),
             (
                 "p/models/b.sql:1: not imported",
                 "in a cycle with the model `a`",
             ),
-            ("p/models/a.sql:2: not imported", "needs the model `b`"),
-            (
-                "p/models/secret.sql:1: not imported",
-                "does not read the environment",
-            ),
-            ("p/models/asks.sql:3: not imported", "needs the warehouse"),
-            ("p/models/unknown.sql:2: not imported", "levitate"),
-            (
-                "p/models/after.sql:3: not imported",
-                "needs the model `unknown`",
-            ),
-            ("p/models/more.yml:5: not imported", "test `unique_after_a`"),
             ("p/models/two.sql:1: not imported", "not a single `select`"),
             (
                 "p/models/direct.sql:2: not imported",
-                "`raw.orders` directly",
+                "`raw.orders` is not in the project",
             ),
-            ("p/models/snake.py:1: not imported", "Python"),
-            ("p/models/broken.yml:3: not imported", ""),
-            ("p/dbt_project.yml:2: not imported", "outside the project"),
-            ("p/models/select.sql:1: changed", "post_hook"),
-            ("p/models/more.yml:7: ignored", "`sales` in `metrics`"),
+            (
+                "p/models/skipped.sql:1: not imported",
+                "has not compiled it",
+            ),
+            (
+                "p/models/edited.sql:1: not imported",
+                "outdated: the file has changed",
+            ),
+            (
+                "p/models/added.sql:1: not imported",
+                "outdated: the file is new",
+            ),
+            ("p/seeds/twins.csv:1: not imported", "apart from case"),
+            (
+                "p/models/sources.yml:1: not imported",
+                "types of its columns are unknown",
+            ),
+            ("p/dbt_project.yml:1: changed", "post-hook"),
+            ("p/models/dated.sql:2: changed", "now a constant"),
         ],
     );
-    assert_eq!(space.files("features").len(), 1);
-    assert!(space.text("features/select.dsl").contains("'none'"));
-    space.runi(&["run"]).exits(0);
+    project.space.runi(&["run"]).exits(0);
 }
 
 #[test]
-fn what_the_import_decides_is_listed() {
-    let space = project(&[
-        (
-            "profiles.yml",
-            "p:\n  target: \"{{ env_var('T', 'prod') }}\"\n  outputs: {dev: {type: duckdb}, prod: {type: duckdb}}\n",
-        ),
-        (
-            "macros/m.sql",
-            "{% macro default__hash(x) %}1{% endmacro %}\n{% macro duckdb__pick() %}'ours'{% endmacro %}",
-        ),
-        ("dbt_packages/any/dbt_project.yml", "name: own\n"),
-        (
-            "dbt_packages/any/macros/m.sql",
-            "{% macro pick() %}{{ adapter.dispatch('pick', 'own')() }}{% endmacro %}{% macro default__pick() %}'theirs'{% endmacro %}",
-        ),
-        (
-            "models/m.sql",
-            "select {{ own.pick() }} as a,\n'{{ this }}' as b,\n'{{ target.name }}' as c",
-        ),
-        ("models/other.sql", "select * from {{ ref('own', 'm') }}"),
-        (
-            "models/times.sql",
-            "select cast('2024-01-01 10:00:00+02' as timestamp) as a",
-        ),
-        ("seeds/s.csv", "n,at\n2.0,2024-01-01T10:00:00+02:00\n"),
-    ]);
-    space.write(
-        "p/dbt_project.yml",
-        "name: p\nprofile: p\nmodels:\n  pre-hook: {sql: x}\n",
-    );
-    assert_lines(
-        &import(&space, &[], 1),
-        &[
-            ("p/macros/m.sql:1: changed", "`default__hash`"),
-            ("p/models/m.sql:2: changed", "the name of a table"),
-            ("p/models/m.sql:3: changed", "always `prod`"),
-            ("p/models/other.sql:1: not imported", "a model of `own`"),
-            ("p/models/times.sql:1: changed", "ignores the offset"),
-            ("p/seeds/s.csv:1: changed", "`at` is a string"),
-            ("p/dbt_project.yml:4: changed", "`pre-hook`"),
-        ],
-    );
-    assert!(space.text("features/m.dsl").contains("'ours'"));
-    assert!(space.text("data/s.csv").contains("\n2,"));
-}
-
-#[test]
-fn secrets_stay_in_the_project() {
-    let sources = "sources:\n- name: r\n  tables:\n  - {name: t, columns: [{name: a, data_type: int}]}\n  \
-                   - {name: u, meta: {external_location: 'https://me:hunter2@host/u.csv'}}\n";
-    let space = project(&[
-        (
-            "profiles.yml",
-            "p:\n  outputs:\n    dev: {type: duckdb, path: 'a.duckdb?token=hunter2'}\n",
-        ),
-        ("models/sources.yml", sources),
-        ("models/m.sql", "select * from {{ source('r', 't') }}"),
-        (
-            "models/key.sql",
-            "select '{{ env_var('DBT_ENV_SECRET_KEY', 'hunter2') }}' as a",
-        ),
-        ("seeds/s.csv", "n\n1\n"),
-    ]);
-    space.write("p/dbt_project.yml", "name: p\nprofile: p\n");
-    #[cfg(unix)]
-    {
-        space.write("p/.env", "KEY=hunter2\n");
-        std::os::unix::fs::symlink(space.path("p/.env"), space.path("p/seeds/env.csv")).unwrap();
-    }
-    assert!(!(import(&space, &[], 1) + &space.text("features/m.dsl")).contains("hunter2"));
-    assert!(!space.exists("features/key.dsl") && !space.exists("data/env.csv"));
-}
-
-#[test]
-fn sources_get_their_columns_from_the_catalog() {
-    let catalog = json!({"sources": {"source.p.shop.orders": {"columns": {"ID": {"name": "ID", "type": "integer", "index": 1}}}}});
-    let space = project(&[
-        (
-            "models/sources.yml",
-            "sources:\n- name: shop\n  schema: raw\n  tables:\n  - name: orders\n  - name: vague\n",
-        ),
-        (
-            "models/m.sql",
-            "select * from {{ source('shop', 'orders') }}",
-        ),
-        ("target/catalog.json", &catalog.to_string()),
-    ]);
-    let report: Value = serde_json::from_str(&import(
-        &space,
-        &["--dialect", "postgres", "--format", "json"],
-        1,
-    ))
-    .unwrap();
-    let last = report["findings"].as_array().unwrap().last().unwrap();
-    assert_eq!(
-        (&last["effect"], &last["subject"], &last["line"]),
-        (
-            &json!("not_imported"),
-            &json!("source `shop.vague`"),
-            &json!(6)
-        )
-    );
-    assert!(
+fn an_unusable_manifest_is_an_error_with_the_next_step() {
+    let mut project = DbtProject::new();
+    let import = |space: &Space, problem: &str| {
         space
-            .text("features/m.dsl")
-            .contains("type=postgres, connection=warehouse, table=\"raw.orders\"")
-    );
-    space.runi(&["check"]).exits(0);
-}
+            .runi(&["import", "dbt", "p"])
+            .exits(1)
+            .stderr_has(&["E1007", problem]);
+        assert!(!space.exists("Runi.toml"));
+    };
+    import(&project.space, "dbt docs generate");
 
-#[test]
-fn a_reference_finds_its_version() {
-    let space = project(&[
-        ("models/m.sql", "select 1 as old"),
-        ("models/m_v2.sql", "select 2 as new"),
-        (
-            "models/m.yml",
-            "models:\n- name: m\n  versions: [{v: 1}, {v: 2}]\n",
-        ),
-        (
-            "models/both.sql",
-            "select a.old, b.new from {{ ref('m', v=1) }} as a, {{ ref('m') }} as b",
-        ),
-    ]);
-    import(&space, &[], 0);
-}
+    project.model_with("m", "select 1 as a", json!({"compiled_code": null}));
+    import(project.compile(), "has no compiled SQL");
 
-#[test]
-fn an_empty_unique_key_is_no_key() {
-    for key in ["[]", "''", "none"] {
-        let model = format!(
-            "{{{{ config(materialized='incremental', unique_key={key}) }}}}\nselect 1 as id\n"
-        );
-        let space = project(&[("models/m.sql", &model)]);
-        let report = import(&space, &[], 0);
-        assert!(report.contains("each run replaces all rows"), "{report}");
+    project.model("m", "select 1 as a").compile();
+    for (from, to, problem) in [
+        ("duckdb", "oracle", "--dialect"),
+        ("v12", "v4", "schema version 4"),
+        ("/manifest/", "/catalog/", "is not a dbt manifest"),
+        ("\"nodes\"", "nodes", "is invalid at line 1"),
+    ] {
+        project.space.replace("p/target/manifest.json", from, to);
+        import(&project.space, problem);
     }
+}
+
+#[test]
+fn sources_are_seeds_files_or_tables() {
+    let external = |location: &str| json!({"relation_name": location, "meta": {"external_location": location}});
+    let (csv, json) = ("read_csv('in/*.csv', sep=';')", "'b.jsonl'");
+    let ids = ["source.p.raw.a", "source.p.raw.b", "source.p.raw.renamed"];
+
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "id,z\n1,40\n")
+        .source("a", external(csv))
+        .source("b", external(json))
+        .source("renamed", json!({"identifier": "s"}))
+        .model_with(
+            "m",
+            &format!("select sum(x + y + z) as total from {csv} join {json} using (id) join wh.main.s using (id)"),
+            json!({"depends_on": {"nodes": ids}}),
+        );
+    project.space.write("p/in/1.csv", "id;x\n1;10\n");
+    project.space.write("p/in/2.csv", "id;x\n1;20\n");
+    project.space.write("p/b.jsonl", "{\"id\": 1, \"Y\": 30}\n");
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"total": 170}]));
 }
 
 #[test]
 fn a_snapshot_reports_how_its_history_differs() {
-    let snapshot = "{% snapshot s %}\n{{ config(unique_key='id', strategy='check', \
-                    check_cols=['v'], invalidate_hard_deletes=true) }}\n\
-                    select 1 as id, 2 as v\n{% endsnapshot %}\n";
-    let report = import(&project(&[("snapshots/s.sql", snapshot)]), &[], 0);
+    let mut project = DbtProject::new();
+    project.node("snapshot", "snapshots/s.sql", json!({
+        "compiled_code": "select 1 as id, 2 as v",
+        "config": {"unique_key": "id", "strategy": "check", "check_cols": ["v"], "hard_deletes": "invalidate"},
+    }));
+
+    let report = project.import(0);
 
     assert!(report.contains("`check_cols` is ignored"), "{report}");
     assert!(report.contains("`type=previous`"), "{report}");
@@ -474,61 +638,65 @@ fn the_documented_snapshot_ends_a_deleted_row_and_reopens_it() {
 }
 
 #[test]
-fn an_external_location_can_be_a_call() {
-    let sources = "sources:\n- name: s\n  tables:\n  \
-        - {name: a, meta: {external_location: \"read_csv_auto('./{name}.csv', header=1, sep=';')\"}}\n  \
-        - {name: b, meta: {external_location: \"read_json('b.jsonl')\"}}\n";
-    let model = "select x, y from {{ source('s', 'a') }} join {{ source('s', 'b') }} using (id)";
-    let json = "{\"id\": 1, \"y\": 30}\n";
-    let space = project(&[
-        ("models/sources.yml", sources),
-        ("models/m.sql", model),
-        ("a.csv", "id;x\n1;20\n"),
-        ("b.jsonl", json),
-    ]);
-
-    let report = import(&space, &[], 0);
-    assert!(report.contains("expect `b.jsonl`"), "{report}");
-
-    space.write("b.jsonl", json);
-    space.runi(&["run"]).exits(0).stdout_has(&["m: 1 inserted"]);
-}
-
-#[test]
 fn nothing_is_overwritten() {
-    let space = project(&[("seeds/s.csv", "n\n1\n")]);
-    import(&space, &["--dry-run"], 0);
+    let mut project = DbtProject::new();
+    let space = project.seed("s", "n\n1\n").compile();
+    space
+        .runi(&["import", "dbt", "p/target/manifest.json", "--dry-run"])
+        .exits(0);
     space.write("data/s.csv", "mine");
+
     space
         .runi(&["import", "dbt", "p"])
         .exits(2)
         .stderr_has(&["data/s.csv", "nothing was written"]);
-    assert_eq!(
-        (space.text("data/s.csv").as_str(), space.exists("Runi.toml")),
-        ("mine", false)
-    );
-    space
-        .runi(&["import", "dbt", "data"])
-        .exits(2)
-        .stderr_has(&["dbt_project.yml"]);
+
+    assert_eq!(space.text("data/s.csv"), "mine");
+    assert!(!space.exists("Runi.toml"));
 }
 
 #[cfg(unix)]
 #[test]
-fn links_do_not_lead_outside() {
-    let space = project(&[("seeds/s.csv", "n\n1\n")]);
-    space.write("outside/private.csv", "password\nhunter2\n");
-    std::os::unix::fs::symlink(
+fn secrets_and_other_files_stay_where_they_are() {
+    use std::os::unix::fs::symlink;
+
+    let url = "'https://me:hunter2@host/u.csv'";
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "n\n1\n")
+        .node("seed", "seeds/env.csv", json!({}))
+        .node("seed", "seeds/private.csv", json!({}))
+        .node("seed", "../outside/other.csv", json!({}))
+        .source(
+            "u",
+            json!({"relation_name": url, "meta": {"external_location": url}}),
+        )
+        .model_with(
+            "m",
+            &format!("select * from {url}"),
+            json!({"depends_on": {"nodes": ["source.p.raw.u"]}}),
+        );
+    let space = &project.space;
+    for secret in ["p/.env", "outside/private.csv", "outside/other.csv"] {
+        space.write(secret, "password\nhunter2\n");
+    }
+    symlink(space.path("p/.env"), space.path("p/seeds/env.csv")).unwrap();
+    symlink(
         space.path("outside/private.csv"),
         space.path("p/seeds/private.csv"),
     )
     .unwrap();
+
+    let report = project.import(1);
+
     assert_lines(
-        &import(&space, &[], 1),
+        &report,
         &[("p/seeds/private.csv:1: not imported", "outside the project")],
     );
-    assert!(!space.exists("data/private.csv"));
-    std::os::unix::fs::symlink(space.path("outside"), space.path("p/features")).unwrap();
+    assert!(!report.contains("hunter2"), "{report}");
+    assert_eq!(space.files("data").len(), 1);
+
+    symlink(space.path("outside"), space.path("p/features")).unwrap();
     space
         .runi(&["import", "dbt", "p", "--out", "p"])
         .exits(2)

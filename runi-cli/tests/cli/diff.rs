@@ -881,3 +881,48 @@ fn a_history_for_two_paths_is_a_usage_error() {
         .exits(2)
         .stderr_has(&["`--history` only applies to git revisions"]);
 }
+
+#[test]
+fn producers_are_judged_by_the_rows_that_they_send() {
+    let contract =
+        "Contract: Pair\n  a int64 @required\n  b int64 @required\n  c int64\n  @key(a)\n";
+    let space = space();
+    space.write("contracts/pair.contract", contract);
+    let space = space.committed();
+
+    for (from, to, rule, producer) in [
+        ("@key(a)", "@key(a, b)", "K001", "compatible"),
+        ("@key(a)", "@key(b)", "K001", "breaking"),
+        (
+            "  @key",
+            "  d string @required @default(\"\")\n  @key",
+            "F002",
+            "breaking",
+        ),
+    ] {
+        space.write("contracts/pair.contract", contract.replace(from, to));
+
+        let diff = space.runi(&["diff", "--format", "json"]).json();
+
+        let finding = &diff["items"][0]["findings"][0];
+        assert_eq!(
+            (&finding["rule"], &finding["producer"]),
+            (&rule.into(), &producer.into()),
+            "{to}"
+        );
+    }
+}
+
+#[test]
+fn a_select_that_loses_a_column_says_so() {
+    let step = (
+        "  Then all",
+        "  @do select id, name, 1 as more from rows\n  Then all",
+    );
+    let space = Space::rows_with("id,name\n1,a\n", &[step]).committed();
+    space.replace("features/copy.dsl", ", 1 as more", "");
+
+    space
+        .runi(&["diff"])
+        .stdout_has(&["the output loses `more`"]);
+}

@@ -463,3 +463,28 @@ fn rules_that_the_source_dropped_are_dropped() {
         "{text}"
     );
 }
+
+#[test]
+fn generated_contracts_pass_the_check_if_types_span_tables_or_files() {
+    let space = Space::rows("id,name\n");
+    space.write(
+        "t.sql",
+        "create table u (id bigint primary key); create table r (u int references u (id));",
+    );
+    space.write("side.avsc", r#"{"type": "record", "name": "Quote", "fields": [{"name": "side", "type": {"type": "enum", "name": "Side", "symbols": ["BUY"]}}]}"#);
+    space.write(
+        "trade.avsc",
+        r#"{"type": "record", "name": "Trade", "fields": [{"name": "side", "type": "Side"}]}"#,
+    );
+
+    space
+        .runi(&["contract", "gen", "t.sql"])
+        .exits(0)
+        .stderr_has(&["needs equal types"]);
+    space
+        .runi(&["contract", "gen", "side.avsc", "trade.avsc"])
+        .exits(0);
+
+    assert!(space.text("contracts/trade.contract").contains("BUY"));
+    space.runi(&["check"]).exits(0);
+}

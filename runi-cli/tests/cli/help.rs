@@ -261,7 +261,7 @@ fn every_example_runs() {
         };
         if example.starts_with("runi import dbt") {
             space.write("jaffle_shop/dbt_project.yml", "name: jaffle_shop\n");
-            space.write("jaffle_shop/seeds/orders.csv", "id\n1\n");
+            space.write("jaffle_shop/target/manifest.json", DBT_MANIFEST);
         }
         if example.contains("--from data/") {
             space.write("data/orders.csv", made.bytes("data/orders.csv"));
@@ -368,3 +368,9 @@ fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsSt
         space.runi(&["run", "write-a-table"]).exits(0);
     }
 }
+
+/// A compiled dbt project with one model.
+const DBT_MANIFEST: &str = r#"{
+    "metadata": {"dbt_schema_version": "/manifest/v12.json", "adapter_type": "duckdb"},
+    "nodes": {"m": {"resource_type": "model", "name": "m", "compiled_code": "select 1 as id"}}
+}"#;

@@ -20,6 +20,7 @@ mod comment;
 mod compatibility;
 mod contract_history;
 mod coverage;
+mod data_diff;
 #[cfg(all(feature = "mysql", feature = "sqlite"))]
 mod databases;
 mod dbt;
@@ -68,6 +69,7 @@ mod privacy;
 mod properties;
 mod publish;
 mod pushdown;
+mod query_errors;
 mod references;
 mod registry;
 mod repl;

@@ -101,9 +101,6 @@ fn a_wrong_line_is_marked_and_ends_a_script() {
     repl(&space, &["trades.csv"], &["aggregate quantity"])
         .exits(1)
         .stderr_has(&["aggregate total = sum(price)"]);
-    repl(&space, &[], &["trades"])
-        .exits(2)
-        .stderr_has(&["runi repl trades.csv"]);
 }
 
 #[test]
@@ -345,4 +342,58 @@ fn a_huge_table_shows_its_first_rows_and_a_signal_stops_a_query() {
             .success()
     );
     assert_eq!(child.wait().unwrap().code(), Some(130));
+}
+
+#[test]
+fn sql_can_have_several_lines() {
+    let script = "select symbol\nfrom trades\n  -- large ones\nwhere quantity > 25\nunion all\n\
+                  select 'Z' from names where id = 'a'\norder by 1\nselect count(*) as n from _;\ntake 1";
+
+    let found = results(&files(), &["trades.csv", "names.csv"], &[script]);
+
+    assert_eq!(
+        found[0],
+        json!([{"symbol": "A"}, {"symbol": "C"}, {"symbol": "Z"}])
+    );
+    assert_eq!(found[1..], [json!([{"n": 3}]), json!([{"n": 3}])]);
+}
+
+#[test]
+fn tables_can_be_listed_as_in_other_shells() {
+    let lines = [
+        "show tables;",
+        ":tables",
+        "DESCRIBE trades;",
+        ":columns trades",
+    ];
+
+    let found = results(&files(), &["trades.csv", "names.csv"], &lines);
+
+    assert_eq!((&found[0], &found[2]), (&found[1], &found[3]));
+    assert_eq!(found[2][1]["column"], "symbol");
+}
+
+#[test]
+fn it_starts_without_a_workspace() {
+    let space = Space::empty();
+
+    assert_eq!(
+        results(&space, &[], &["select 1 + 1 as n"]),
+        [json!([{"n": 2}])]
+    );
+    assert!(space.files("").is_empty());
+}
+
+#[test]
+fn a_dataset_has_the_same_name_as_in_other_commands() {
+    let space = Space::rows_with("id,name\n1,a\n", &[("@sink(", "@sink(copied, ")]);
+    space.runi(&["run"]).exits(0);
+
+    let found = results(
+        &space,
+        &[],
+        &["select id from copied", "out_copied | select id"],
+    );
+
+    assert_eq!(found, [json!([{"id": 1}]), json!([{"id": 1}])]);
 }

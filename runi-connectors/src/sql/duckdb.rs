@@ -304,13 +304,12 @@ impl SqlSession for DuckDbSession {
         let Some([kind]) = query_strings(self, &query)?.pop() else {
             return Ok(None);
         };
-        if kind != "table" {
-            return Err(rejected(
-                "it is a view, and Runi does not run the code in a database file; name a table",
-            ));
-        }
 
-        let mut relation = SqlRelation::default();
+        // The query of a view is as confined as any other: it cannot read files or load code.
+        let mut relation = SqlRelation {
+            read_only_reason: (kind != "table").then_some("it is a view; write to a table"),
+            ..SqlRelation::default()
+        };
         let query = format!(
             "select column_name, data_type, not is_nullable, column_default is not null from \
              duckdb_columns() where {of_table} order by column_index"

@@ -184,7 +184,7 @@ fn report_added(cx: &mut ContractComparison<'_>, field: &Field) {
             ),
         ),
         (true, Some(default)) => (
-            &rules::F001,
+            &rules::F002,
             format!(
                 "`{}` was added: required `{}` with the default `{default}`",
                 field.name, field.ty

@@ -69,20 +69,35 @@ fn primary(cx: &mut ContractComparison<'_>) {
         .map(|column| cx.new_name(column).to_owned())
         .collect();
     if renamed.iter().collect::<BTreeSet<_>>() != new.columns.iter().collect() {
-        cx.report(
-            &rules::K001,
-            "",
-            format!(
-                "the key is now {}, was {}",
-                describe_columns(&new.columns),
-                describe_columns(&old.columns)
-            ),
-        )
-        .at_tag("@key")
-        .columns(&old.columns)
-        .probe_query(ProbeQuery::Key {
-            columns: new.columns.clone(),
-        });
+        // What is unique in some columns is also unique in more, but these must never be null.
+        let required: Vec<&str> = (cx.old.contract.fields.iter())
+            .filter(|field| field.is_required())
+            .map(|field| cx.new_name(&field.name))
+            .collect();
+        let is_implied = renamed.iter().all(|column| new.columns.contains(column))
+            && new
+                .columns
+                .iter()
+                .all(|it| renamed.contains(it) || required.contains(&it.as_str()));
+
+        let change = cx
+            .report(
+                &rules::K001,
+                "",
+                format!(
+                    "the key is now {}, was {}",
+                    describe_columns(&new.columns),
+                    describe_columns(&old.columns)
+                ),
+            )
+            .at_tag("@key")
+            .columns(&old.columns)
+            .probe_query(ProbeQuery::Key {
+                columns: new.columns.clone(),
+            });
+        if is_implied && old.duplicates == DuplicatePolicy::RejectAll {
+            change.verdicts(Breaking, Compatible);
+        }
     } else if renamed != new.columns {
         cx.report(
             &rules::K002,

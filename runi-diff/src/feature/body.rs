@@ -1,5 +1,6 @@
 //! Compares guards, actions and promises of steps, inline or reusable.
 
+use super::sql::lost_columns;
 use super::sql::{
     SqlSchemas, ViewSchemas, changed_columns, has_renamed_view, relate, relate_all, relate_queries,
     schema_after,
@@ -15,6 +16,7 @@ use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::schema::Schema;
 use runi_model::sql::{SqlEquivalence, same_tokens};
+use runi_model::text::quoted;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -337,6 +339,14 @@ fn action(
     } else {
         rule_of(&new.action)
     };
+    let mut message = message;
+    if let (StepAction::Query(old), StepAction::Query(new)) = (&old.action, &new.action) {
+        let lost = lost_columns(cx.engine, [&old.text, &new.text], views, &context.bindings);
+        if !lost.is_empty() {
+            message = format!("the output loses {}: {message}", quoted(&lost));
+        }
+    }
+
     let columns = match (&old.action, &new.action) {
         (StepAction::Query(old), StepAction::Query(new)) => changed_columns(
             cx.engine,

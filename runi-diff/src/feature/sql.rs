@@ -156,6 +156,31 @@ pub(super) fn changed_columns(
     forms().unwrap_or_default().into_iter().collect()
 }
 
+/// The output columns of the old `select` that the new one lacks. Empty if this is unknown.
+pub(super) fn lost_columns(
+    engine: &dyn SqlEngine,
+    [old, new]: [&str; 2],
+    [old_views, new_views]: &[Option<ViewSchemas>; 2],
+    bindings: &SqlBindings,
+) -> Vec<String> {
+    let names = |sql: &str, views: &Option<ViewSchemas>| -> Option<Vec<String>> {
+        let typed = engine.query(sql, views.as_ref()?, bindings).ok()?;
+        Some(
+            typed
+                .columns
+                .into_iter()
+                .map(|column| column.name)
+                .collect(),
+        )
+    };
+
+    let (mut before, after) = names(old, old_views)
+        .zip(names(new, new_views))
+        .unwrap_or_default();
+    before.retain(|name| !after.contains(name));
+    before
+}
+
 /// Whether `sql` contains the identifier `name`, quoted or not.
 pub(super) fn has_name(sql: &str, name: &str) -> bool {
     token_form(sql)

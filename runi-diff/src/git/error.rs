@@ -222,7 +222,8 @@ impl GitError {
                 )
             }
             Self::Unreadable { .. } => "run `git status` in the workspace, and fix the error \
-                 that it reports"
+                 that it reports; if the repository uses reftable, run `git refs migrate \
+                 --ref-format=files`"
                 .to_owned(),
         }
     }

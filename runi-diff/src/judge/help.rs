@@ -2,7 +2,7 @@
 
 use crate::change::{ItemChange, ItemKind};
 use crate::inferred::is_about_inferred_contract;
-use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::contract::{Contract, OnFail};
 
 // Endings of help texts that recommend `--with-data`.
 const CHECK_VALUES: &str = ", or run `runi diff --with-data` to check that all values fit";
@@ -23,12 +23,6 @@ pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String
     let field = &change.part;
     let is_nested = field.contains('.');
     match after {
-        Some(contract) if !is_nested && contract.field(field).is_some_and(Field::is_required) => {
-            format!(
-                "add `{field}` to every source: `@default` does not replace a required field \
-                 that a source lacks"
-            )
-        }
         Some(contract) if !is_nested && contract.drift.missing == OnFail::Fail => {
             format!(
                 "sources without `{field}` stop the run; add `@drift(missing=warn)` to the \

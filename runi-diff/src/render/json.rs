@@ -28,7 +28,7 @@ fn diff_value(diff: &WorkspaceDiff) -> Value {
         uncompared,
     } = DecisionCounts::new(diff);
 
-    json!({
+    let mut value = json!({
         "$schema": SCHEMA_ID,
         "version": 1,
         "base": diff.base,
@@ -47,7 +47,12 @@ fn diff_value(diff: &WorkspaceDiff) -> Value {
         "drift": diff.drift.iter().map(drift_value).collect::<Vec<_>>(),
         "unchecked": diff.unchecked,
         "problems": render::json_value(&diff.all_problems(), &diff.sources_after),
-    })
+    });
+
+    if let (Some(object), Some(data)) = (value.as_object_mut(), &diff.data) {
+        object.insert("data".to_owned(), json!(data));
+    }
+    value
 }
 
 fn item_value(item: &ItemDiff, locator: &SpanLocator<'_>) -> Value {

@@ -5,8 +5,8 @@
 //! and nobody is mentioned by accident.
 
 use super::{
-    DecisionCounts, DiffHeadline, FindingLocation, SpanLocator, by_severity, describe_evidence,
-    headline, plural, sample_position, subject, version_change,
+    DecisionCounts, DiffHeadline, FindingLocation, SpanLocator, by_severity, dataset_details,
+    describe_evidence, headline, plural, sample_position, subject, version_change,
 };
 use crate::finding::{DiffFinding, FindingDecision, ImpactHit};
 use crate::report::{ItemDiff, ItemStatus, LiveDrift, SideInfo, WorkspaceDiff};
@@ -14,6 +14,7 @@ use runi_model::compatibility::rules::X006;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostic::render::{repository_path, uri};
 use runi_model::markdown::{code, text};
+use runi_model::text::number;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -92,10 +93,12 @@ pub fn markdown(diff: &WorkspaceDiff, options: &MarkdownOptions) -> String {
         problem_list("Not compared", &diff.problems),
         comment.with_help(&FindingDecision::Denied, "Denied"),
         comment.with_help(&FindingDecision::Warned, "To review"),
+        comment.data(),
         comment.accepted(),
         comment.drift(),
         comment.impact(),
         comment.current_data(),
+        comment.data_details(),
         comment.allowed(),
         comment.more_versions(),
     ];
@@ -408,6 +411,81 @@ impl PullRequestComment<'_> {
             body
         } else {
             collapsed("Current data", &body)
+        }
+    }
+
+    /// A table with the row counts of each dataset that differs.
+    fn data(&self) -> String {
+        let Some(data) = &self.diff.data else {
+            return String::new();
+        };
+        let mut out = format!("\n#### Data in {}\n", code(&data.environment));
+
+        let changed = data.changed().count();
+        if changed > 0 {
+            out.push_str(
+                "\n| Dataset | Status | Rows | Added | Removed | Changed |\n|---|---|--:|--:|--:|--:|\n",
+            );
+        }
+        for dataset in data.changed().take(MAX_ROWS) {
+            let table = &dataset.table;
+            let mark = if data.exceeds_threshold(dataset) {
+                "❌ "
+            } else {
+                ""
+            };
+            let _ = writeln!(
+                out,
+                "| {mark}{} | {} | {} → {} | {} | {} | {} |",
+                code(&dataset.name),
+                dataset.status.as_str(),
+                number(table.rows_before),
+                number(table.rows_after),
+                number(table.added_rows),
+                number(table.removed_rows),
+                number(table.changed_rows),
+            );
+        }
+        add_hidden_count(&mut out, changed);
+
+        match (data.datasets.len() - changed, data.uncompared.len()) {
+            (0, 0) if changed == 0 => out.push_str("\nThe change affects no dataset.\n"),
+            (0, _) => {}
+            (equal, _) => {
+                let _ = writeln!(
+                    out,
+                    "\nEqual in both versions: {}.",
+                    plural(equal as u64, "dataset")
+                );
+            }
+        }
+        for dataset in data.uncompared.iter().take(MAX_ROWS) {
+            let (name, reason) = (code(&dataset.name), text(&dataset.reason));
+            let _ = writeln!(out, "\n- {name} could not be compared: {reason}");
+        }
+        out
+    }
+
+    /// The changed columns and the sample rows of each dataset that differs.
+    fn data_details(&self) -> String {
+        let mut body = String::new();
+        let datasets = self.diff.data.iter().flat_map(|data| &data.datasets);
+        let datasets = datasets.filter(|it| it.table.differs() || !it.notes.is_empty());
+
+        for dataset in datasets.take(MAX_ROWS) {
+            let _ = writeln!(body, "- {}", code(&dataset.name));
+            for line in dataset_details(dataset) {
+                let _ = writeln!(body, "  - {}", text(&line));
+            }
+            for sample in &dataset.table.samples {
+                let _ = writeln!(body, "  - {}", code(&sample.to_string()));
+            }
+        }
+
+        if body.is_empty() {
+            body
+        } else {
+            collapsed("Changed columns and rows", &body)
         }
     }
 

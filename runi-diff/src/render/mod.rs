@@ -18,6 +18,7 @@ use super::finding::{DataEvidence, DiffFinding, FindingDecision};
 use super::judge::next_version;
 use super::report::{ItemDiff, WorkspaceDiff};
 use runi_model::compatibility::rules::X006;
+use runi_model::data_diff::{DataDiff, DatasetDiff};
 use runi_model::diagnostic::render::{LineColumn, LineIndex};
 use runi_model::probe::{ProbeMethod, ViolationSample};
 use runi_model::text::plural;
@@ -158,6 +159,7 @@ pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     if counts.denied > 0 {
         parts.push(format!("{} denied", plural(counts.denied as u64, "change")));
     }
+    parts.extend(diff.data.as_ref().and_then(data_problem));
     if counts.uncompared > 0 {
         parts.push(format!(
             "{} could not be compared",
@@ -182,6 +184,65 @@ pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
         true => "no contract or feature changed in meaning".to_owned(),
     };
     DiffHeadline { mark, text }
+}
+
+/// What a comparison of rows asks of the reviewer: `2 datasets change by more than 5%`. `None` if it
+/// has compared all datasets, and none exceeds a threshold.
+#[must_use]
+pub fn data_problem(data: &DataDiff) -> Option<String> {
+    let exceeding = data.datasets.iter().filter(|it| data.exceeds_threshold(it));
+    let (exceeding, uncompared) = (exceeding.count() as u64, data.uncompared.len() as u64);
+
+    let mut parts = Vec::new();
+    if let Some(threshold) = data.threshold.filter(|_| exceeding > 0) {
+        parts.push(format!(
+            "{} changed by more than {threshold}",
+            plural(exceeding, "dataset")
+        ));
+    }
+    if uncompared > 0 {
+        parts.push(format!(
+            "{} could not be compared",
+            plural(uncompared, "dataset")
+        ));
+    }
+    (!parts.is_empty()).then(|| parts.join(", and "))
+}
+
+/// The lines that describe the limits of a comparison, its columns and its key. Names are in backticks.
+#[must_use]
+pub fn dataset_details(DatasetDiff { notes, table, .. }: &DatasetDiff) -> Vec<String> {
+    const MAX_COLUMNS: usize = 12;
+
+    let mut lines = notes.clone();
+    let mut add = |title: &str, mut items: Vec<String>| {
+        let hidden = items.split_off(items.len().min(MAX_COLUMNS)).len();
+        items.extend((hidden > 0).then(|| format!("and {hidden} more")));
+        if !items.is_empty() {
+            lines.push(format!("{title}: {}", items.join(", ")));
+        }
+    };
+    let names = |names: &[String]| names.iter().map(|name| format!("`{name}`")).collect();
+
+    let changed = table.changed_columns.iter();
+    let changed = changed.map(|it| format!("`{}` in {}", it.name, plural(it.changed_rows, "row")));
+    add("changed columns", changed.collect());
+    add("added columns", names(&table.added_columns));
+    add("removed columns", names(&table.removed_columns));
+    add("sensitive, not compared", names(&table.ignored_columns));
+    add(
+        if table.is_key_inferred {
+            "inferred key"
+        } else {
+            "key"
+        },
+        names(&table.key),
+    );
+
+    if table.key.is_empty() && table.added_rows > 0 && table.removed_rows > 0 {
+        lines.push("no key, so a changed row counts as removed and added".to_owned());
+    }
+    lines
 }
 
 /// All findings, sorted by descending verdict severity and then by required version bump.

@@ -144,7 +144,9 @@ fn parse(dialect: &dyn ScriptDialect, text: &str, ty: &DataType) -> EmitResult<O
         )?,
         DataType::Date => times::date(dialect, text)?,
         DataType::Timestamp { unit, .. } if second_digits(*unit) == 6 => {
-            times::instant(dialect, text)?
+            // A cast also accepts a time without seconds.
+            let complete = format!(r"regexp_replace({text}, '^(.{{13}}:..)$', '\1:00')");
+            times::instant(dialect, &complete)?
         }
         _ => {
             let Some((min, max)) = ty.integer_bounds() else {

@@ -184,6 +184,8 @@ pub struct RunOptions {
     pub slices: BTreeMap<String, StepSlice>,
     /// Where to resolve each secret reference.
     pub secrets: SecretOrigins,
+    /// What `now()` returns. `None` means the start of the run.
+    pub clock: Option<RunClock>,
     /// Set this to true to stop the run.
     pub interrupt: Arc<AtomicBool>,
     /// Updated during the run.
@@ -229,6 +231,7 @@ impl RunOptions {
             pushdown: true,
             slices: BTreeMap::new(),
             secrets: SecretOrigins::new(),
+            clock: None,
             interrupt: Arc::new(AtomicBool::new(false)),
             progress: Arc::new(InputProgress::default()),
             recorded: true,
@@ -296,7 +299,7 @@ fn run_batch(
 ) -> RunOutcome {
     let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
-    let clock = RunClock::now();
+    let clock = options.clock.unwrap_or_else(RunClock::now);
     let mut record = new_record(pipeline, options, clock);
     let span = spans::run(&record);
     let _inside = span.enter();
@@ -333,7 +336,9 @@ fn run_batch(
         Err(EngineError::Interrupted) => RunStatus::Interrupted,
         Ok(()) | Err(_) => RunStatus::Failed,
     };
-    let error = result.err().map(|error| redact::error(error, &privacy));
+    let error = result
+        .err()
+        .map(|error| redact::error(redact::locate(error, pipeline), &privacy));
     redact::record(&mut record, &privacy);
     record.error = error.as_ref().map(|error| RunError {
         code: error.code().to_owned(),

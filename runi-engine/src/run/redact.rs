@@ -1,10 +1,13 @@
 //! Redacts sensitive values in paths, such as `name=Ann/part-0.parquet`, before a run reports or
-//! records them. Also decides whether an error may quote a plugin's message.
+//! records them. Also decides whether an error may quote a plugin's message, or the failing row of a
+//! `select`.
 
 use crate::error::EngineError;
 use runi_io::StorageError;
 use runi_io::redaction::SourcePrivacy;
+use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::RunRecord;
+use runi_sql::QueryError;
 use std::path::PathBuf;
 
 pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
@@ -23,6 +26,28 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
         }
         other => other,
     }
+}
+
+/// Finds the failing expression of a `select` in its step.
+pub(super) fn locate(mut error: EngineError, pipeline: &Pipeline) -> EngineError {
+    if let EngineError::Sql(QueryError::Query {
+        stage,
+        site: Some(site),
+        ..
+    }) = &mut error
+        && let Some(step) = pipeline.nodes.iter().find(|node| node.name == *stage)
+        && let NodeKind::Query(query) = &step.kind
+    {
+        let sensitive = query
+            .views
+            .iter()
+            .filter_map(|(view, node)| {
+                Some((&**view, &*pipeline.nodes.get(node.index())?.sensitive))
+            })
+            .collect();
+        site.resolve(query, &step.origin, &sensitive);
+    }
+    error
 }
 
 fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {

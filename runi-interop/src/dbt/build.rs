@@ -1,13 +1,13 @@
 //! Builds resources in dependency order, because column types are inferred from upstream resources.
 
-use super::jinja::{JinjaRenderer, TemplateEffects};
-use super::project::{
-    ConfigValue, DbtProject, DbtResource, ResourceConfig, items, plain, set, text,
-};
+use super::compiled::needs_full_refresh;
+use super::project::{DbtProject, DbtResource, plain};
 use super::report::{
     DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
 };
-use super::sql;
+use super::sql::{ParsedQuery, Relation, TranslatedQuery, TranslationNote};
+use super::tests::GenericTest;
+use super::{DbtDialect, PROJECT_FILE};
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
 use runi_model::contract::{Contract, ContractOwner, DuplicatePolicy, Field, OnFail, UniqueKey};
@@ -21,6 +21,31 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum length of a chain of models.
 const MAX_DEPTH: usize = 2000;
 
+/// The settings that the import translates, or that do not affect the rows. Others are reported.
+const TRANSLATED_SETTINGS: &[&str] = &[
+    "check_cols",
+    "column_types",
+    "contract",
+    "delimiter",
+    "enabled",
+    "error_if",
+    "external_location",
+    "fail_calc",
+    "group",
+    "hard_deletes",
+    "incremental_strategy",
+    "invalidate_hard_deletes",
+    "materialized",
+    "meta",
+    "quote_columns",
+    "severity",
+    "strategy",
+    "unique_key",
+    "updated_at",
+    "warn_if",
+    "where",
+];
+
 /// Everything that is needed to write the files of a resource.
 #[derive(Debug)]
 pub(super) struct BuiltResource {
@@ -30,6 +55,8 @@ pub(super) struct BuiltResource {
     /// The arguments of a `@source` for a table outside the workspace, without the contract. All
     /// other resources are read by name.
     pub(super) location: Option<String>,
+    /// The absolute path of the file in `location`, which stays in the dbt project.
+    pub(super) external_file: Option<String>,
     pub(super) mode: Option<&'static str>,
     /// The upstream resources, by index, with their view names in the scenario.
     pub(super) inputs: BTreeMap<usize, String>,
@@ -40,6 +67,8 @@ pub(super) struct BuiltResource {
     pub(super) csv: Option<String>,
     /// For a snapshot, the SQL expression for `valid_from`.
     pub(super) valid_from: Option<String>,
+    /// The fields that queries read under another name, with that name.
+    pub(super) renames: BTreeMap<String, String>,
     /// The indexes of the tests that became contract rules.
     pub(super) rules: Vec<usize>,
     /// Whether this is a test with `severity: warn`.
@@ -71,6 +100,7 @@ impl BuiltResource {
                 DbtResourceKind::Seed | DbtResourceKind::Source | DbtResourceKind::Snapshot
             ),
             location: None,
+            external_file: None,
             mode: None,
             inputs: BTreeMap::new(),
             sql: None,
@@ -82,6 +112,7 @@ impl BuiltResource {
                 .collect(),
             csv: None,
             valid_from: None,
+            renames: BTreeMap::new(),
             rules: Vec::new(),
             warns: false,
         }
@@ -92,17 +123,25 @@ impl BuiltResource {
         let mut schema = self.contract.schema();
         for (column, field) in schema.columns.iter_mut().zip(&self.contract.fields) {
             column.nullable = field.rules.required != Some(None);
-            if self.valid_from.is_some()
-                && matches!(column.name.as_str(), "valid_from" | "valid_to")
-            {
-                column.name.insert_str(0, "dbt_");
+            if let Some(name) = self.renames.get(&column.name) {
+                column.name.clone_from(name);
             }
         }
         schema
     }
 
+    /// The name of the `@source` from which a scenario gets the view `view`.
+    pub(super) fn source_name(&self, view: &str) -> String {
+        if self.renames.is_empty() {
+            view.to_owned()
+        } else {
+            format!("{view}_stored")
+        }
+    }
+
     /// Resolves a column name from dbt, which may differ in case, to the name of a field.
     pub(super) fn column(&self, name: &str) -> Option<String> {
+        let name = name.trim_matches(['"', '`']);
         self.contract
             .field(name)
             .or_else(|| self.contract.field(&name.to_lowercase()))
@@ -114,104 +153,103 @@ impl BuiltResource {
 pub(super) enum BuildState {
     Started,
     Done,
-    Disabled,
 }
 
 pub(super) struct ResourceBuilder<'p> {
     pub(super) project: &'p DbtProject,
-    pub(super) jinja: JinjaRenderer,
+    /// What the compiler has rejected in an earlier attempt, with the reasons.
+    refused: &'p BTreeMap<usize, String>,
     pub(super) findings: DbtFindings,
     pub(super) states: BTreeMap<usize, BuildState>,
     pub(super) built: BTreeMap<usize, BuiltResource>,
-    /// The generic tests of each resource.
-    pub(super) tests: BTreeMap<usize, Vec<usize>>,
-    /// The contents of `target/catalog.json`, where dbt records the columns of sources.
-    pub(super) catalog: Value,
+    /// The resources that could not be translated. Those that are also in `built` are read from the
+    /// warehouse.
+    pub(super) rejected: BTreeMap<usize, ImportRejection>,
+    /// The tests that could be rules, by the tested resource.
+    pub(super) tests: BTreeMap<usize, Vec<GenericTest<'p>>>,
     depth: usize,
 }
 
 impl<'p> ResourceBuilder<'p> {
-    pub(super) fn run(project: &'p DbtProject, findings: DbtFindings) -> Self {
-        let mut tests = BTreeMap::<usize, Vec<usize>>::new();
-        for (index, resource) in project.resources.iter().enumerate() {
-            if let Some(generic) = &resource.generic {
-                tests.entry(generic.target).or_default().push(index);
-            }
-        }
-
-        let catalog = project
-            .files
-            .text("target/catalog.json")
-            .ok()
-            .and_then(|text| serde_json::from_str(&text).ok())
-            .unwrap_or_default();
-
-        let (states, built) = Default::default();
+    pub(super) fn run(
+        project: &'p DbtProject,
+        refused: &'p BTreeMap<usize, String>,
+        findings: DbtFindings,
+    ) -> Self {
         let mut builder = Self {
             project,
-            jinja: JinjaRenderer::new(project),
+            refused,
             findings,
-            states,
-            built,
-            tests,
-            catalog,
+            states: BTreeMap::new(),
+            built: BTreeMap::new(),
+            rejected: BTreeMap::new(),
+            tests: project.generic_tests(),
             depth: 0,
         };
 
-        let (tests, others): (Vec<_>, Vec<_>) = project
-            .resources
-            .iter()
-            .enumerate()
-            .partition(|(_, resource)| resource.kind == DbtResourceKind::Test);
-        for (index, _) in others {
-            builder.build(index);
-        }
-        for (index, _) in tests {
-            builder.add_reference(index);
+        // A source is only built if something reads it.
+        let indexes = |wanted: fn(DbtResourceKind) -> bool| {
+            let resources = project.resources.iter().enumerate();
+            resources.filter_map(move |(index, resource)| wanted(resource.kind).then_some(index))
+        };
+        for index in
+            indexes(|kind| !matches!(kind, DbtResourceKind::Source | DbtResourceKind::Test))
+        {
             builder.build(index);
         }
 
+        builder.add_references();
+        for index in indexes(|kind| kind == DbtResourceKind::Test) {
+            builder.build(index);
+        }
         builder
     }
 
     fn build(&mut self, index: usize) {
-        let Some(resource) = self
-            .project
-            .resources
-            .get(index)
-            .filter(|_| !self.states.contains_key(&index))
-        else {
+        let resource = self.project.resources.get(index);
+        let Some(resource) = resource.filter(|_| !self.states.contains_key(&index)) else {
             return;
         };
 
         self.states.insert(index, BuildState::Started);
         self.depth += 1;
-        let built = self.resource(index, resource);
+        let translated = match self.refused.get(&index) {
+            Some(reason) => Err(ImportRejection::new(&resource.location, reason)),
+            None => self.resource(resource),
+        };
         self.depth -= 1;
+        self.states.insert(index, BuildState::Done);
 
-        self.states.insert(
-            index,
-            if matches!(built, Ok(None)) {
-                BuildState::Disabled
-            } else {
-                BuildState::Done
-            },
-        );
-
-        match built {
-            Ok(Some(mut built)) => {
-                self.add_rules(index, &mut built);
-                self.jinja.define(index, built.schema());
-                self.built.insert(index, built);
-            }
-            Ok(None) => self.findings.add(
-                FindingEffect::Ignored,
-                &resource.location,
-                &resource.subject(),
-                "it is disabled",
-            ),
-            Err(rejection) => self.findings.reject(&resource.subject(), &rejection),
+        let built = match translated {
+            Ok(built) => Some(built),
+            Err(rejection) => self.fall_back(index, resource, rejection),
+        };
+        if let Some(mut built) = built {
+            self.add_rules(index, &mut built);
+            self.built.insert(index, built);
         }
+    }
+
+    /// Reports a resource that cannot be translated. If dbt has built its table, that becomes a
+    /// source, so that the downstream models can still be imported.
+    fn fall_back(
+        &mut self,
+        index: usize,
+        resource: &DbtResource,
+        rejection: ImportRejection,
+    ) -> Option<BuiltResource> {
+        let has_table =
+            resource.kind != DbtResourceKind::Source && !resource.catalog_columns.is_empty();
+        let source = has_table.then(|| self.warehouse_source(resource).ok());
+        let source = source.flatten();
+
+        let mut reported = rejection.clone();
+        if source.is_some() {
+            reported.reason += "; scenarios read the table that dbt builds instead";
+        }
+        self.findings.reject(&resource.subject(), &reported);
+        self.rejected.insert(index, rejection);
+        source
     }
 
     pub(super) fn report_change(
@@ -228,355 +266,242 @@ impl<'p> ResourceBuilder<'p> {
         );
     }
 
-    /// Removes a setting and renders it. Settings that are never taken are reported as ignored.
-    pub(super) fn take_setting(
-        &mut self,
-        index: usize,
-        config: &mut ResourceConfig,
-        key: &str,
-    ) -> Result<Option<String>, ImportRejection> {
-        let Some(setting) = config
-            .remove(key)
-            .filter(|setting| !setting.value.is_null())
-        else {
-            return Ok(None);
-        };
-        self.text(index, &setting.location, &plain(&setting.value))
-            .map(Some)
-    }
-
-    pub(super) fn text(
-        &mut self,
-        index: usize,
-        location: &ProjectLocation,
-        template: &str,
-    ) -> Result<String, ImportRejection> {
-        let (text, effects) = self.jinja.render(index, location, template);
-        let text = text?;
-        self.report_values(&effects, |_| location.clone());
-        Ok(text)
-    }
-
-    fn report_values(
-        &mut self,
-        effects: &TemplateEffects,
-        location: impl Fn(&str) -> ProjectLocation,
-    ) {
-        // The macro `generate_surrogate_key` reads this variable, and its value must never change.
-        for name in effects
-            .variables
-            .iter()
-            .filter(|name| *name != "surrogate_key_treat_nulls_as_empty_strings")
-        {
-            self.findings.add(
-                FindingEffect::Changed,
-                &location(name),
-                &format!("`var('{name}')`"),
-                "its value at the import is now a constant",
-            );
-        }
-
-        if effects.asks_for_target {
-            let reason = format!(
-                "it is now always `{}`, and has only a `name` and a `type`",
-                self.project.library.target
-            );
-            self.findings.add(
-                FindingEffect::Changed,
-                &location("target"),
-                "`target`",
-                &reason,
-            );
-        }
-
-        for name in &effects.defaults {
-            self.findings.add(
-                FindingEffect::Changed,
-                &location(name),
-                &format!("`env_var('{name}')`"),
-                "its default is now a constant",
-            );
-        }
-    }
-
-    pub(super) fn is_enabled(
-        &mut self,
-        index: usize,
-        config: &mut ResourceConfig,
-    ) -> Result<bool, ImportRejection> {
-        Ok(self
-            .take_setting(index, config, "enabled")?
-            .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
-    }
-
-    /// Builds a resource. Returns `None` if it is disabled.
-    fn resource(
-        &mut self,
-        index: usize,
-        resource: &DbtResource,
-    ) -> Result<Option<BuiltResource>, ImportRejection> {
-        let mut config = resource.config.clone();
-        let code = match &resource.generic {
-            Some(generic) => generic.code(config.remove("where")),
-            None => resource.code.clone(),
-        };
-        let (_, effects) = self.jinja.render(index, &resource.location, &code);
-        for (key, value) in effects.config {
-            set(&mut config, &key, value, resource.line_containing(&key));
-        }
-
-        let tests_disabled = resource.kind == DbtResourceKind::Test
-            && effects
-                .reads
-                .iter()
-                .any(|read| self.states.get(read) == Some(&BuildState::Disabled));
-        if tests_disabled || !self.is_enabled(index, &mut config)? {
-            return Ok(None);
-        }
-
+    fn resource(&mut self, resource: &DbtResource) -> Result<BuiltResource, ImportRejection> {
         let mut built = match resource.kind {
-            DbtResourceKind::Seed => self.seed(index, resource, &mut config)?,
-            DbtResourceKind::Source => self.source(index, resource, &mut config)?,
-            _ if resource.location.file.ends_with(".py") => {
-                return Err(ImportRejection::new(
-                    &resource.location,
-                    "it is written in Python",
-                ));
-            }
-            _ => self.query(index, resource, &code)?,
+            DbtResourceKind::Seed => self.seed(resource)?,
+            DbtResourceKind::Source => self.source(resource)?,
+            DbtResourceKind::Test => self.test(resource)?,
+            _ => self.query(resource, &self.project.full_query(resource)?)?,
         };
         match resource.kind {
-            DbtResourceKind::Model => self.materialize(index, resource, &mut config, &mut built)?,
-            DbtResourceKind::Snapshot => self.snapshot(index, resource, &mut config, &mut built)?,
-            DbtResourceKind::Test => {
-                built.warns = self.test_settings(index, resource, &mut config)?
-            }
+            DbtResourceKind::Model => self.materialize(resource, &mut built)?,
+            DbtResourceKind::Snapshot => self.snapshot(resource, &mut built)?,
             _ => {}
         }
 
-        self.describe(index, resource, &mut config, &mut built);
-        for (key, setting) in &config {
-            self.findings.ignore(&setting.location, key);
+        self.describe(resource, &mut built);
+        self.report_other_settings(resource);
+        for (word, value) in self.project.frozen_values(&resource.node) {
+            let reason = format!("its SQL depends on {value}, which is now a constant");
+            self.report_change(resource, &resource.line_containing(word), &reason);
         }
-        Ok(Some(built))
+        Ok(built)
     }
 
-    /// Renders a template, building the resources that it references. A failed rendering is retried
-    /// once they are built, because the template may need their columns.
-    fn render(
-        &mut self,
-        index: usize,
-        resource: &DbtResource,
-        code: &str,
-    ) -> Result<(String, TemplateEffects), ImportRejection> {
-        loop {
-            let (sql, effects) = self.jinja.render(index, &resource.location, code);
-            let is_new = effects
-                .reads
-                .iter()
-                .any(|read| !self.states.contains_key(read));
+    pub(super) fn report_other_settings(&mut self, resource: &DbtResource) {
+        let node = &resource.node;
+        let is_empty =
+            |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
 
-            for read in &effects.reads {
-                let Some(other) = self.project.resources.get(*read) else {
-                    continue;
-                };
-                let location =
-                    resource.line_containing(other.name.rsplit('.').next().unwrap_or_default());
-                if self.depth > MAX_DEPTH || self.states.get(read) == Some(&BuildState::Started) {
-                    return Err(ImportRejection::new(
-                        &location,
-                        format!("it is in a cycle with the {}", other.subject()),
-                    ));
-                }
-                self.build(*read);
-                if !self.built.contains_key(read) {
-                    return Err(ImportRejection::new(
-                        &location,
-                        format!("it needs the {}, which is not imported", other.subject()),
-                    ));
-                }
-            }
+        let written = node.unrendered_config.iter();
+        let written = written.filter(|(_, value)| !is_empty(value));
+        let mut keys: BTreeSet<&str> = written.map(|(key, _)| key.as_str()).collect();
+        keys.extend((!node.constraints.is_empty()).then_some("constraints"));
 
-            if sql.is_ok() || !is_new {
-                return Ok((sql?, effects));
+        // dbt shortens the long names of tests with an alias.
+        if resource.kind == DbtResourceKind::Test {
+            keys.remove("alias");
+        }
+
+        for key in keys {
+            if !TRANSLATED_SETTINGS.contains(&key) {
+                let location = resource.setting_location(&key.replace('-', "_"));
+                self.findings.ignore(&location, key);
             }
         }
     }
 
-    fn query(
+    /// Translates `sql`, after building the resources that it reads.
+    pub(super) fn query(
         &mut self,
-        index: usize,
         resource: &DbtResource,
-        code: &str,
+        sql: &str,
     ) -> Result<BuiltResource, ImportRejection> {
-        let (sql, effects) = self.render(index, resource, code)?;
         let project = self.project;
-        let ids: BTreeMap<&str, usize> = effects
-            .reads
-            .iter()
-            .filter_map(|read| Some((project.resources.get(*read)?.id.as_str(), *read)))
-            .collect();
-        let relations = ids
-            .iter()
-            .filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema())))
-            .collect();
+        let reject = |note: TranslationNote| {
+            ImportRejection::new(&resource.line_containing(&note.near), note.reason)
+        };
+        let parsed = ParsedQuery::parse(sql, project.dialect).map_err(reject)?;
 
-        let translation = sql::translate(&sql, project.dialect, &relations);
-        let translation = translation.map_err(|remark| {
-            ImportRejection::new(&resource.line_containing(&remark.near), remark.reason)
-        })?;
+        let mut relations = BTreeMap::new();
+        for name in parsed.table_names() {
+            if let Some(index) = project.find_table(&name) {
+                relations.insert(name, self.upstream_relation(resource, index)?);
+            }
+        }
 
+        let mut translation = parsed.translate(&relations).map_err(reject)?;
+        if resource.kind != DbtResourceKind::Test {
+            self.make_storable(resource, &mut translation)?;
+        }
         for remark in &translation.remarks {
-            self.report_change(
-                resource,
-                &resource.line_containing(&remark.near),
-                &remark.reason,
-            );
-        }
-        self.report_values(&effects, |name| resource.line_containing(name));
-        if effects.asks_if_incremental {
-            let reason = "`is_incremental()` is false, so each run is like dbt's first one, with \
-                 its filters and limits; `since=` in a source reads only new rows";
-            self.report_change(
-                resource,
-                &resource.line_containing("is_incremental"),
-                reason,
-            );
+            let location = resource.line_containing(&remark.near);
+            self.report_change(resource, &location, &remark.reason);
         }
 
-        for column in translation
-            .schema
-            .columns
-            .iter()
-            .filter(|_| resource.kind != DbtResourceKind::Test)
-        {
-            if matches!(column.ty, DataType::Null | DataType::Interval) {
-                let reason = format!(
-                    "a dataset cannot store `{}`, whose type is `{}`; cast it",
-                    column.name, column.ty
-                );
-                return Err(ImportRejection::new(
-                    &resource.line_containing(&column.name),
-                    reason,
-                ));
-            }
-            if column.name.contains(['(', '.']) {
-                self.report_change(
-                    resource,
-                    &resource.location,
-                    &format!("a column without an alias is now called `{}`", column.name),
-                );
-            }
-        }
-
-        let inputs = translation
-            .inputs
-            .into_iter()
-            .filter_map(|(id, view)| Some((*ids.get(id.as_str())?, view)))
-            .collect();
         Ok(BuiltResource {
-            inputs,
+            inputs: translation.inputs,
             sql: Some(translation.sql),
             ..BuiltResource::new(resource, &translation.schema)
         })
     }
 
-    fn materialize(
+    fn upstream_relation(
         &mut self,
+        reader: &DbtResource,
         index: usize,
-        resource: &DbtResource,
-        config: &mut ResourceConfig,
-        built: &mut BuiltResource,
-    ) -> Result<(), ImportRejection> {
-        let contract = config.remove("contract");
-        if let Some(setting) = contract.filter(|setting| is_enforced(&setting.value)) {
-            built.has_contract = true;
-            let reason = "its contract has the types of its query, and none of its `constraints`";
-            self.report_change(resource, &setting.location, reason);
+    ) -> Result<Relation, ImportRejection> {
+        let upstream = self.project.resources.get(index);
+        let Some(upstream) = upstream.filter(|upstream| !std::ptr::eq(*upstream, reader)) else {
+            return Err(self.reads_itself(reader));
+        };
+
+        let location = reader.line_containing(&upstream.node.name);
+        if self.depth > MAX_DEPTH || self.states.get(&index) == Some(&BuildState::Started) {
+            let reason = format!("it is in a cycle with the {}", upstream.subject());
+            return Err(ImportRejection::new(&location, reason));
         }
 
-        let location = config.get("materialized").map_or_else(
-            || ProjectLocation::new(super::PROJECT_FILE, 1),
-            |setting| setting.location.clone(),
-        );
+        self.build(index);
+        let Some(built) = self.built.get(&index) else {
+            let reason = format!("it needs the {}, which is not imported", upstream.subject());
+            return Err(ImportRejection {
+                is_inherited: true,
+                ..ImportRejection::new(&location, reason)
+            });
+        };
+        Ok(Relation {
+            index,
+            id: upstream.id.clone(),
+            schema: built.schema(),
+        })
+    }
 
-        match self
-            .take_setting(index, config, "materialized")?
-            .as_deref()
-            .unwrap_or("view")
-        {
+    fn reads_itself(&self, resource: &DbtResource) -> ImportRejection {
+        if self.project.is_full_refresh {
+            let reason = "it reads its own table, even in a full refresh";
+            ImportRejection::new(&resource.line_containing("this"), reason)
+        } else {
+            needs_full_refresh(resource)
+        }
+    }
+
+    /// Gives untyped nulls the type that they have in the warehouse, and rejects columns that no
+    /// dataset can store.
+    fn make_storable(
+        &mut self,
+        resource: &DbtResource,
+        translation: &mut TranslatedQuery,
+    ) -> Result<(), ImportRejection> {
+        let null_type = match self.project.dialect {
+            DbtDialect::DuckDb | DbtDialect::BigQuery => DataType::Int64,
+            DbtDialect::Postgres | DbtDialect::Snowflake => DataType::String,
+        };
+
+        let mut casts = Vec::new();
+        for column in &mut translation.schema.columns {
+            let name = &column.name;
+            if column.ty == DataType::Null {
+                casts.push(format!(
+                    "cast(null as {null_type}) as {}",
+                    readable_name(name)
+                ));
+                column.ty = null_type.clone();
+            }
+            if column.ty == DataType::Interval {
+                return Err(ImportRejection::new(
+                    &resource.line_containing(name),
+                    "a dataset cannot store an interval; convert it with `extract(epoch from …)`",
+                ));
+            }
+            if name.contains(['(', '.']) {
+                let reason = format!("a column without an alias is now called `{name}`");
+                self.report_change(resource, &resource.location, &reason);
+            }
+        }
+
+        if !casts.is_empty() {
+            let (casts, query) = (casts.join(", "), &translation.sql);
+            translation.sql = format!("select * replace ({casts}) from (\n{query}\n) as untyped");
+        }
+        Ok(())
+    }
+
+    fn materialize(
+        &mut self,
+        resource: &DbtResource,
+        built: &mut BuiltResource,
+    ) -> Result<(), ImportRejection> {
+        let node = &resource.node;
+        let contract = node.setting("contract");
+        if contract.is_some_and(|contract| contract.get("enforced") == Some(&Value::Bool(true))) {
+            built.has_contract = true;
+            let reason = "its contract has the types of its query, and none of its `constraints`";
+            self.report_change(resource, &resource.line_containing("contract"), reason);
+        }
+
+        let location = resource.line_containing("materialized");
+        match node.text_setting("materialized").unwrap_or("view") {
             "table" => {}
             kind @ ("view" | "ephemeral" | "materialized_view" | "dynamic_table") => {
-                let reason =
-                    "such a model is now a file, which changes only when its scenario runs";
                 self.findings.add(
                     FindingEffect::Changed,
-                    &location,
+                    &ProjectLocation::new(PROJECT_FILE, 1),
                     &format!("`materialized: {kind}`"),
-                    reason,
+                    "such a model is now a file, which changes only when its scenario runs",
                 );
             }
             "incremental" => {
-                let strategy = self.take_setting(index, config, "incremental_strategy")?;
-                if strategy
-                    .is_none_or(|strategy| strategy == "merge" || strategy == "delete+insert")
-                    && let Some(unique_key) = take_unique_key(config)
-                {
-                    let columns = key(&unique_key, built)?;
-                    make_incremental(built, "merge", columns);
-                    self.report_change(
-                        resource,
-                        &location,
-                        "its rows are merged by `unique_key`; a run fails \
-                         if the key is null or occurs twice",
-                    );
-                } else {
-                    self.report_change(
-                        resource,
-                        &location,
+                let strategy = node.text_setting("incremental_strategy");
+                let upserts = matches!(strategy, None | Some("merge" | "delete+insert"));
+                let reason = match unique_key(resource, built)?.filter(|_| upserts) {
+                    Some(columns) => {
+                        make_incremental(built, "merge", columns);
+                        "each run computes all rows and upserts them by `unique_key`, which must \
+                         be unique and not null; `since=` in a source reads only new rows"
+                    }
+                    None => {
                         "each run replaces all rows, so rows that have left its inputs are lost; \
-                         see `mode=append`",
-                    );
-                }
+                         see `mode=append` and `since=`"
+                    }
+                };
+                self.report_change(resource, &location, reason);
             }
-            other => self.report_change(
-                resource,
-                &location,
-                &format!(
+            other => {
+                let reason = format!(
                     "it is a Parquet file; what the materialization `{other}` does is not imported"
-                ),
-            ),
+                );
+                self.report_change(resource, &location, &reason);
+            }
         }
         Ok(())
     }
 
     fn snapshot(
         &mut self,
-        index: usize,
         resource: &DbtResource,
-        config: &mut ResourceConfig,
         built: &mut BuiltResource,
     ) -> Result<(), ImportRejection> {
+        let node = &resource.node;
         let reject = |reason: &str| ImportRejection::new(&resource.location, reason);
-        let unique_key =
-            take_unique_key(config).ok_or_else(|| reject("`unique_key` is missing"))?;
-        let mut columns = key(&unique_key, built)?;
-        let strategy = self
-            .take_setting(index, config, "strategy")?
-            .filter(|strategy| strategy == "timestamp" || strategy == "check");
-        let strategy = strategy
-            .ok_or_else(|| reject("only the strategies `timestamp` and `check` can be imported"))?;
+        let mut columns =
+            unique_key(resource, built)?.ok_or_else(|| reject("`unique_key` is missing"))?;
+        let Some(strategy @ ("timestamp" | "check")) = node.text_setting("strategy") else {
+            return Err(reject(
+                "only the strategies `timestamp` and `check` can be imported",
+            ));
+        };
 
         let local = DataType::Timestamp {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
         };
-        let updated_at = self.take_setting(index, config, "updated_at")?;
+        let updated_at = node.text_setting("updated_at");
         let has_updated_at = updated_at.is_some();
         let (start, ty) = match updated_at {
             None if strategy == "check" => ("cast(now() as timestamp)".to_owned(), local),
             name => {
-                let field = name.and_then(|name| built.contract.field(&built.column(&name)?));
+                let field = name.and_then(|name| built.contract.field(&built.column(name)?));
                 let field =
                     field.ok_or_else(|| reject("`updated_at` is not the name of a column"))?;
                 match &field.ty {
@@ -590,8 +515,8 @@ impl<'p> ResourceBuilder<'p> {
         };
 
         let location = resource.line_containing("strategy");
-        let check_cols = config.remove("check_cols");
-        if strategy == "check" && check_cols.is_none_or(|setting| setting.value != "all") {
+        let check_cols = node.setting("check_cols");
+        if strategy == "check" && check_cols.is_none_or(|setting| setting != "all") {
             let reason = "`check_cols` is ignored, so all columns are compared";
             self.report_change(resource, &location, reason);
         }
@@ -600,14 +525,14 @@ impl<'p> ResourceBuilder<'p> {
                  version, whose values are lost";
             self.report_change(resource, &location, reason);
         }
-        for setting in ["hard_deletes", "invalidate_hard_deletes"]
-            .into_iter()
-            .filter_map(|key| config.remove(key))
-        {
-            if setting.value != "ignore" && setting.value != false {
+        for key in ["hard_deletes", "invalidate_hard_deletes"] {
+            if node
+                .setting(key)
+                .is_some_and(|setting| setting != "ignore" && setting != false)
+            {
                 self.report_change(
                     resource,
-                    &setting.location,
+                    &resource.line_containing(key),
                     "a row that is gone stays valid; to end it with `type=previous`, and reopen it \
                      if it returns, see `runi docs dbt.md#hard-deletes-in-snapshots`",
                 );
@@ -621,88 +546,44 @@ impl<'p> ResourceBuilder<'p> {
             .contract
             .fields
             .extend(["valid_from", "valid_to"].map(|name| Field::new(name, ty.clone())));
+        for name in ["valid_from", "valid_to"] {
+            built.renames.insert(name.to_owned(), format!("dbt_{name}"));
+        }
         built.valid_from = Some(start);
         columns.push("valid_from".to_owned());
-        config.remove("materialized");
         make_incremental(built, "history", columns);
         Ok(())
     }
 
     /// Adds the descriptions and the owner.
-    fn describe(
-        &mut self,
-        index: usize,
-        resource: &DbtResource,
-        config: &mut ResourceConfig,
-        built: &mut BuiltResource,
-    ) {
-        for entry in &resource.properties {
-            for node in [&entry.node]
-                .into_iter()
-                .chain(items(&entry.node, "columns"))
-            {
-                let location = ProjectLocation::new(&entry.file, node.line);
-                let name = text(node, "name").unwrap_or_default();
-                let description = self
-                    .text(
-                        index,
-                        &location,
-                        &text(node, "description").unwrap_or_default(),
-                    )
-                    .unwrap_or_else(|rejection| {
-                        self.findings.add(
-                            FindingEffect::Ignored,
-                            &location,
-                            &format!("the description of `{name}`"),
-                            &rejection.reason,
-                        );
-                        String::new()
-                    });
-
-                let column = built.column(&name);
-                match built
-                    .contract
-                    .fields
-                    .iter_mut()
-                    .find(|field| Some(&field.name) == column.as_ref())
-                {
-                    _ if description.is_empty() => {}
-                    _ if std::ptr::eq(node, &entry.node) => {
-                        built.contract.doc = prose(&description)
-                    }
-                    Some(field) => field.description = one_line(&description),
-                    None => self.findings.add(
-                        FindingEffect::Ignored,
-                        &location,
-                        &format!("column `{name}`"),
-                        "the query does not return it",
-                    ),
-                }
+    fn describe(&self, resource: &DbtResource, built: &mut BuiltResource) {
+        let node = &resource.node;
+        built.contract.doc = prose(&node.description);
+        for column in node.columns() {
+            let name = built.column(&column.name);
+            let mut fields = built.contract.fields.iter_mut();
+            if let Some(field) = fields.find(|field| Some(&field.name) == name.as_ref()) {
+                field.description = one_line(&column.description);
             }
         }
 
-        let group = config
-            .remove("group")
-            .and_then(|group| self.project.groups.get(&plain(&group.value)));
-        let meta = config
-            .get_mut("meta")
-            .and_then(|meta| meta.value.as_object_mut());
-        let owner = meta
-            .and_then(|meta| meta.remove("owner"))
-            .or_else(|| group.map(crate::document::DocumentNode::to_value));
-        config.retain(|_, setting| {
-            setting
-                .value
-                .as_object()
-                .is_none_or(|entries| !entries.is_empty())
-        });
+        let mut groups = self.project.manifest.groups.values();
+        let group = groups.find(|group| Some(group.name.as_str()) == node.text_setting("group"));
+        let owner = node
+            .setting("meta")
+            .and_then(|meta| meta.get("owner"))
+            .or(node.meta.get("owner"))
+            .or(group.map(|group| &group.owner));
 
         built.contract.owner = owner.map(|owner| {
-            let part = |key: &str| owner.get(key).map(|part| one_line(&plain(part)));
+            let part = |key: &str| {
+                let part = owner.get(key).filter(|part| !part.is_null())?;
+                Some(one_line(&plain(part)))
+            };
             ContractOwner {
                 name: part("name")
                     .or_else(|| part("email"))
-                    .unwrap_or_else(|| one_line(&plain(&owner))),
+                    .unwrap_or_else(|| one_line(&plain(owner))),
                 contact: part("email"),
             }
         });
@@ -718,37 +599,24 @@ impl<'p> ResourceBuilder<'p> {
     }
 }
 
-/// Whether the setting `contract` turns on dbt's model contract.
-fn is_enforced(contract: &Value) -> bool {
-    contract
-        .get("enforced")
-        .is_some_and(|enforced| enforced.as_bool() != Some(false))
-}
+/// The columns of `unique_key`. As in dbt, an empty value means that there is no key.
+fn unique_key(
+    resource: &DbtResource,
+    built: &BuiltResource,
+) -> Result<Option<Vec<String>>, ImportRejection> {
+    let names: Vec<String> = match resource.node.setting("unique_key") {
+        Some(Value::String(name)) if !name.is_empty() => vec![name.clone()],
+        Some(Value::Array(names)) if !names.is_empty() => names.iter().map(plain).collect(),
+        _ => return Ok(None),
+    };
 
-/// Removes `unique_key`. As in dbt, an empty value means that there is no key.
-fn take_unique_key(config: &mut ResourceConfig) -> Option<ConfigValue> {
-    config.remove("unique_key").filter(|setting| {
-        let value = &setting.value;
-        let is_empty = value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
-        !(is_empty || value.is_null() || value.as_bool() == Some(false))
-    })
-}
-
-/// The columns of `unique_key`.
-fn key(setting: &ConfigValue, built: &BuiltResource) -> Result<Vec<String>, ImportRejection> {
-    let names = setting.value.as_array().map_or_else(
-        || vec![plain(&setting.value)],
-        |names| names.iter().map(plain).collect(),
-    );
     let column = |name: &String| {
         built.column(name).ok_or_else(|| {
-            ImportRejection::new(
-                &setting.location,
-                format!("the key `{name}` is not a column"),
-            )
+            let reason = format!("the key `{name}` is not a column");
+            ImportRejection::new(&resource.line_containing("unique_key"), reason)
         })
     };
-    names.iter().map(column).collect()
+    names.iter().map(column).collect::<Result<_, _>>().map(Some)
 }
 
 /// Gives the output a key, and a mode that keeps earlier rows.

@@ -3,187 +3,114 @@
 //! See the [dbt unit test format](https://docs.getdbt.com/docs/build/unit-tests).
 
 use super::build::{BuiltResource, ResourceBuilder};
-use super::project::{YamlEntry, entries, items, text};
+use super::manifest::{Fixture, UnitTest};
+use super::project::{DbtProject, plain};
 use super::report::{ImportRejection, ProjectLocation};
-use super::tables::read_csv;
-use crate::document::DocumentNode;
 use crate::text::one_line;
 use runi_lang::syntax::write;
+use serde_json::{Map, Value};
 
-/// Column names and values. `None` is null.
-type FixtureRow = Vec<(String, Option<String>)>;
+impl DbtProject {
+    pub(super) fn tested_model(&self, unit: &UnitTest) -> Option<usize> {
+        let unique_id = unit.depends_on.nodes.first()?;
+        self.by_unique_id.get(unique_id).copied()
+    }
+
+    pub(super) fn unit_location(&self, unit: &UnitTest) -> ProjectLocation {
+        self.locate(&unit.package_name, &unit.original_file_path, &[&unit.name])
+    }
+}
 
 impl ResourceBuilder<'_> {
     /// Converts a unit test. Returns the index of the tested model and the text of the example.
-    pub(super) fn example(&self, unit: &YamlEntry) -> Result<(usize, String), ImportRejection> {
-        let reject = |reason: &str| ImportRejection::new(&unit.location(), reason);
-        let index =
-            text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
-        let model = index.and_then(|index| {
-            Some((
-                index,
-                self.project.resources.get(index)?,
-                self.built.get(&index)?,
-            ))
+    pub(super) fn example(&self, unit: &UnitTest) -> Result<(usize, String), ImportRejection> {
+        let location = self.project.unit_location(unit);
+        let reject = |reason: &str| ImportRejection::new(&location, reason);
+
+        let model = self.project.tested_model(unit).and_then(|index| {
+            let built = self.built.get(&index).filter(|built| built.sql.is_some())?;
+            Some((index, self.project.resources.get(index)?, built))
         });
         let (index, model, built) = model.ok_or_else(|| reject("its model is not imported"))?;
 
-        let is_default = |(name, value): (&str, &DocumentNode)| {
-            name == "is_incremental" && value.to_value() == false
-        };
-        if unit
-            .node
-            .get("overrides")
-            .into_iter()
-            .flat_map(entries)
-            .any(|(_, values)| !entries(values).all(is_default))
-        {
+        let overrides = unit.overrides.iter().flatten();
+        let mut overrides = overrides
+            .filter_map(|(_, values)| values.as_object())
+            .flatten();
+        if overrides.any(|(name, value)| name != "is_incremental" || *value != false) {
             return Err(reject("an example cannot have `overrides`"));
         }
 
-        let title = text(&unit.node, "name")
-            .unwrap_or_default()
-            .replace(|c: char| !c.is_alphanumeric(), " ");
         // Arguments would follow the word `with`.
-        let mut example = format!(
-            "\n  Examples: {}\n",
-            one_line(&title).replace(" with ", " having ")
-        );
+        let title = one_line(&unit.name.replace(|c: char| !c.is_alphanumeric(), " "));
+        let mut example = format!("\n  Examples: {}\n", title.replace(" with ", " having "));
 
-        for given in items(&unit.node, "given") {
-            let input = format!("{{{{ {} }}}}", text(given, "input").unwrap_or_default());
-            let (rendered, effects) =
-                self.jinja
-                    .render(index, &ProjectLocation::new(&unit.file, given.line), &input);
-            rendered?;
-            let source = effects
-                .reads
-                .first()
-                .and_then(|read| Some((built.inputs.get(read)?, self.built.get(read)?)));
-            match source {
-                Some((_, source)) if source.valid_from.is_some() => {
-                    return Err(reject("the import does not translate rows of snapshots"));
+        for given in &unit.given {
+            let input = self.project.resolve_call(&model.node, &given.input);
+            let input = input.and_then(|read| built.inputs.get(&read).zip(self.built.get(&read)));
+            match input {
+                Some((_, source)) if !source.renames.is_empty() => {
+                    return Err(reject(
+                        "an input is a snapshot, or has columns in upper case",
+                    ));
                 }
                 Some((view, source)) => {
-                    example += &format!("    Given {view}\n{}", self.table(unit, given, source)?)
+                    example += &format!("    Given {view}\n{}", table(given, source, &location)?);
                 }
                 None => {}
             }
         }
 
-        let expected = unit
-            .node
-            .get("expect")
-            .ok_or_else(|| reject("`expect` is missing"))?;
-        Ok((
-            index,
-            example
-                + &format!(
-                    "    become\n    Then {}\n{}",
-                    model.id,
-                    self.table(unit, expected, built)?
-                ),
-        ))
+        let expected = table(&unit.expect, built, &location)?;
+        example += &format!("    become\n    Then {}\n{expected}", model.id);
+        Ok((index, example))
     }
+}
 
-    fn rows(
-        &self,
-        node: &DocumentNode,
-        location: &ProjectLocation,
-    ) -> Result<Vec<FixtureRow>, ImportRejection> {
-        match text(node, "format").as_deref().unwrap_or("dict") {
-            "dict" => {
-                let cell = |(name, value): (&str, &DocumentNode)| {
-                    (
-                        name.to_owned(),
-                        value
-                            .scalar()
-                            .or_else(|| (!value.is_null()).then(|| value.to_value().to_string())),
-                    )
-                };
-                Ok(items(node, "rows")
-                    .iter()
-                    .map(|row| entries(row).map(cell).collect())
-                    .collect())
-            }
-            "csv" => {
-                let csv = match text(node, "fixture").map(|name| self.project.fixtures.get(&name)) {
-                    Some(file) => self.project.files.text(file.ok_or_else(|| {
-                        ImportRejection::new(location, "the file of its fixture is missing")
-                    })?)?,
-                    None => text(node, "rows").unwrap_or_default(),
-                };
+/// Writes the rows of a fixture as a table with the columns of `built`.
+fn table(
+    fixture: &Fixture,
+    built: &BuiltResource,
+    location: &ProjectLocation,
+) -> Result<String, ImportRejection> {
+    let reject = |reason: String| ImportRejection::new(location, reason);
+    let rows: Vec<&Map<String, Value>> = match &fixture.rows {
+        Value::Null => Vec::new(),
+        Value::Array(rows) => rows.iter().filter_map(Value::as_object).collect(),
+        _ => return Err(reject("an example cannot have rows in SQL".to_owned())),
+    };
 
-                let records = read_csv(&csv, b',', location)?;
-                let Some((header, rows)) = records.split_first() else {
-                    return Ok(Vec::new());
-                };
-                let cell = |(name, value): (&str, &str)| {
-                    (
-                        name.trim().to_owned(),
-                        (!value.is_empty()).then(|| value.to_owned()),
-                    )
-                };
-                Ok(rows
-                    .iter()
-                    .map(|row| header.iter().zip(row).map(cell).collect())
-                    .collect())
-            }
-            other => Err(ImportRejection::new(
-                location,
-                format!("an example cannot have rows in the format `{other}`"),
-            )),
+    let mut header: Vec<String> = Vec::new();
+    for name in rows.iter().flat_map(|row| row.keys()) {
+        let column = built.column(name.trim());
+        let column = column.ok_or_else(|| reject(format!("`{name}` is not a column")))?;
+        if !header.contains(&column) {
+            header.push(column);
         }
     }
+    if header.is_empty() {
+        let first = built.contract.fields.first();
+        header.extend(first.map(|field| field.name.clone()));
+    }
 
-    fn table(
-        &self,
-        unit: &YamlEntry,
-        node: &DocumentNode,
-        built: &BuiltResource,
-    ) -> Result<String, ImportRejection> {
-        let location = ProjectLocation::new(&unit.file, node.line);
-        let rows = self.rows(node, &location)?;
+    let cell = |value: Option<String>| match value {
+        None => Some("null".to_owned()),
+        Some(text) if text == "null" => write::text(&text),
+        Some(text) => write::argument(&text),
+    };
+    let line = |cells: Option<Vec<String>>| {
+        let cells = cells.ok_or_else(|| reject("a cell contains a line break".to_owned()))?;
+        Ok(format!("      | {} |\n", cells.join(" | ")))
+    };
 
-        let mut header: Vec<String> = Vec::new();
-        for (name, _) in rows.iter().flatten() {
-            let column = built.column(name).ok_or_else(|| {
-                ImportRejection::new(&location, format!("`{name}` is not a column"))
-            })?;
-            if !header.contains(&column) {
-                header.push(column);
-            }
-        }
-        if header.is_empty() {
-            header.extend(
-                built
-                    .contract
-                    .fields
-                    .first()
-                    .map(|field| field.name.clone()),
-            );
-        }
-
-        let cell = |value: Option<&String>| match value {
-            None => Some("null".to_owned()),
-            Some(text) if text == "null" => write::text(text),
-            Some(text) => write::argument(text),
+    let mut table = line(header.iter().map(|name| cell(Some(name.clone()))).collect())?;
+    for row in rows {
+        let value = |column: &String| {
+            let mut cells = row.iter().filter(|(_, value)| !value.is_null());
+            let (_, value) = cells.find(|(name, _)| name.trim().eq_ignore_ascii_case(column))?;
+            Some(plain(value))
         };
-        let line = |cells: Option<Vec<String>>| {
-            cells
-                .map(|cells| format!("      | {} |\n", cells.join(" | ")))
-                .ok_or_else(|| ImportRejection::new(&location, "a cell contains a line break"))
-        };
-
-        let mut table = line(header.iter().map(|name| cell(Some(name))).collect())?;
-        for row in &rows {
-            let value = |column: &String| {
-                row.iter()
-                    .find(|(name, _)| name.eq_ignore_ascii_case(column))
-                    .and_then(|(_, value)| value.as_ref())
-            };
-            table += &line(header.iter().map(|column| cell(value(column))).collect())?;
-        }
-        Ok(table)
+        table += &line(header.iter().map(|column| cell(value(column))).collect())?;
     }
+    Ok(table)
 }

@@ -14,7 +14,7 @@ pub(super) enum ExternalFormat {
 /// The file that a source reads.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ExternalFile {
-    /// Relative to the project.
+    /// Relative to the project. It can have wildcards.
     pub(super) path: String,
     pub(super) format: ExternalFormat,
 }
@@ -23,7 +23,7 @@ pub(super) struct ExternalFile {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnsupportedLocation {
     #[error(
-        "its `external_location` is not one CSV, JSON or Parquet file in the project; point it \
+        "its `external_location` does not name CSV, JSON or Parquet files in the project; point it \
          at a sample file, and change the path of the `@source` after the import"
     )]
     NotAFile,
@@ -89,7 +89,7 @@ impl ExternalFile {
         let is_data = path.rsplit_once('.').is_some_and(|(_, extension)| {
             ["csv", "tsv", "txt", "json", "jsonl", "ndjson", "parquet"].contains(&extension)
         });
-        if !is_data || path.contains("://") || path.contains(['*', '?']) {
+        if !is_data || path.contains("://") {
             return Err(UnsupportedLocation::NotAFile);
         }
 
@@ -175,7 +175,6 @@ mod tests {
             ("read_csv('a.csv', header=false)", option("header")),
             ("read_csv('a.csv', names=['a', 'b'])", option("names")),
             ("read_csv('.env')", UnsupportedLocation::NotAFile),
-            ("read_csv('d/*.csv')", UnsupportedLocation::NotAFile),
             ("s3://bucket/a.parquet", UnsupportedLocation::NotAFile),
             ("(select * from 'a.csv')", UnsupportedLocation::NotAFile),
         ] {

@@ -2,9 +2,11 @@
 //! project directory.
 
 use super::FORMAT;
-use super::report::{DbtFindings, ImportRejection, ProjectLocation};
-use crate::ImportError;
+use super::report::{ImportRejection, ProjectLocation};
 use crate::document::{DocumentNode, MAX_BYTES};
+use globset::GlobBuilder;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Why a file or directory in a dbt project cannot be read.
@@ -18,8 +20,6 @@ pub(super) enum ProjectFileError {
     LinkToOtherKind { path: String },
     #[error("`{path}` is not a file of at most {limit_mib} MiB")]
     TooLarge { path: String, limit_mib: usize },
-    #[error("it is a link, or nested too deeply; copy its files into the project")]
-    NotTraversable,
 }
 
 const MAX_DEPTH: usize = 32;
@@ -27,13 +27,21 @@ const MAX_DEPTH: usize = 32;
 #[derive(Debug)]
 pub(super) struct ProjectFiles {
     root: PathBuf,
+    /// The texts that [`Self::find_line`] has searched. One YAML file can define thousands of tests.
+    searched: RefCell<BTreeMap<String, String>>,
 }
 
 impl ProjectFiles {
     pub(super) fn new(root: &Path) -> std::io::Result<Self> {
         Ok(Self {
             root: root.canonicalize()?,
+            searched: RefCell::default(),
         })
+    }
+
+    /// An absolute path with `/` as its separator. The file need not exist.
+    pub(super) fn absolute(&self, path: &str) -> String {
+        self.root.join(path).to_string_lossy().replace('\\', "/")
     }
 
     pub(super) fn exists(&self, path: &str) -> bool {
@@ -103,71 +111,65 @@ impl ProjectFiles {
             .unwrap_or(text))
     }
 
-    pub(super) fn yaml(&self, path: &str) -> Result<DocumentNode, ImportRejection> {
-        let text = self.text(path)?;
-        let is_empty = text
-            .lines()
-            .map(str::trim)
-            .all(|line| line.is_empty() || line.starts_with('#'));
-        DocumentNode::yaml(FORMAT, if is_empty { "{}" } else { &text }).map_err(|error| match error
-        {
-            ImportError::Unreadable { message, line, .. } => {
-                ImportRejection::new(&ProjectLocation::new(path, line.unwrap_or(1)), message)
-            }
-            other => ImportRejection::new(&ProjectLocation::new(path, 1), other.to_string()),
-        })
+    pub(super) fn yaml(&self, path: &str) -> Option<DocumentNode> {
+        DocumentNode::yaml(FORMAT, &self.text(path).ok()?).ok()
     }
 
-    /// The names in a directory, sorted and without hidden ones.
-    pub(super) fn names(&self, folder: &str) -> Result<Vec<String>, ProjectFileError> {
-        let entries = std::fs::read_dir(self.resolve(folder)?).map_err(|error| {
-            ProjectFileError::Unreadable {
-                path: folder.to_owned(),
-                error,
-            }
-        })?;
-        let names = entries
-            .flatten()
-            .map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
-        names.sort();
-        Ok(names)
+    /// The 0-based line of the last of `words`, each of which is searched after the previous one.
+    pub(super) fn find_line(&self, path: &str, words: &[&str]) -> usize {
+        if words.is_empty() {
+            return 0;
+        }
+
+        let mut searched = self.searched.borrow_mut();
+        let text = searched
+            .entry(path.to_owned())
+            .or_insert_with(|| self.text(path).unwrap_or_default());
+
+        let mut offset = 0;
+        for word in words {
+            let found = text.get(offset..).and_then(|rest| rest.find(word));
+            offset += found.unwrap_or(0);
+        }
+        text.get(..offset).unwrap_or_default().matches('\n').count()
     }
 
-    /// Lists the files under a directory recursively. A missing directory is empty. `named` is the
-    /// line that references the directory.
-    pub(super) fn list_recursively(
-        &self,
-        folder: &str,
-        named: &ProjectLocation,
-        findings: &mut DbtFindings,
-    ) -> Vec<String> {
-        let mut found = Vec::new();
-        let mut open = if self.exists(folder) {
-            vec![(folder.to_owned(), 0)]
-        } else {
-            Vec::new()
+    /// The files that a path with `*`, `?` or `**` matches, sorted. Any other path matches itself.
+    pub(super) fn matching(&self, pattern: &str) -> Vec<String> {
+        let Some(wildcard) = pattern.find(['*', '?']) else {
+            return vec![pattern.to_owned()];
+        };
+        let Ok(glob) = GlobBuilder::new(pattern).literal_separator(true).build() else {
+            return Vec::new();
         };
 
+        let literal = pattern.get(..wildcard).unwrap_or_default();
+        let folder = literal.rsplit_once('/').map_or(".", |(folder, _)| folder);
+        let matcher = glob.compile_matcher();
+        self.list_recursively(folder)
+            .into_iter()
+            .map(|file| file.trim_start_matches("./").to_owned())
+            .filter(|file| matcher.is_match(file))
+            .collect()
+    }
+
+    /// Lists the files under a directory, without hidden ones and without following links to other
+    /// directories. A directory that cannot be read is empty.
+    pub(super) fn list_recursively(&self, folder: &str) -> Vec<String> {
+        let mut found = Vec::new();
+        let mut open = vec![(folder.to_owned(), 0)];
+
         while let Some((folder, depth)) = open.pop() {
-            let names = if depth > MAX_DEPTH || depth > 0 && self.root.join(&folder).is_symlink() {
-                Err(ProjectFileError::NotTraversable)
-            } else {
-                self.names(&folder)
-            };
-            match names {
-                Err(reason) => findings.reject(
-                    &format!("directory `{folder}`"),
-                    &ImportRejection::new(named, reason.to_string()),
-                ),
-                Ok(names) => {
-                    for path in names.iter().map(|name| format!("{folder}/{name}")) {
-                        if self.root.join(&path).is_dir() {
-                            open.push((path, depth + 1))
-                        } else {
-                            found.push(path)
-                        }
-                    }
+            let directory = self.resolve(&folder).ok().filter(|_| depth <= MAX_DEPTH);
+            let entries = directory.and_then(|directory| std::fs::read_dir(directory).ok());
+
+            for entry in entries.into_iter().flatten().flatten() {
+                let name = entry.file_name().to_string_lossy().into_owned();
+                let path = format!("{folder}/{name}");
+                match entry.file_type() {
+                    _ if name.starts_with('.') => {}
+                    Ok(kind) if kind.is_dir() => open.push((path, depth + 1)),
+                    _ => found.push(path),
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 use super::DbtDialect;
 use crate::text::one_line;
+use runi_model::schema::Schema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,6 +14,8 @@ pub struct DbtImport {
     pub imported: Vec<ImportedResource>,
     /// The findings, sorted by effect, file and line.
     pub findings: Vec<DbtFinding>,
+    /// Why models were not imported. The cause that blocks most models comes first.
+    pub causes: Vec<BlockingCause>,
     /// The contents of the workspace files, by path.
     #[serde(skip)]
     pub files: BTreeMap<String, String>,
@@ -46,6 +49,35 @@ pub struct ImportedResource {
     pub name: String,
     /// The workspace file that contains the resource.
     pub path: String,
+    /// The dataset of a model, a seed or a snapshot.
+    pub dataset: Option<String>,
+    /// The table that dbt has built for this dataset. `None` for an ephemeral model, and if the
+    /// catalog lacks the table.
+    #[serde(skip)]
+    pub warehouse_table: Option<WarehouseTable>,
+}
+
+/// A table or a view in dbt's warehouse.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WarehouseTable {
+    /// The absolute path of its DuckDB file, if that is known.
+    pub file: Option<String>,
+    /// `schema.table`, as in the `table=` of a source.
+    pub table: String,
+    pub schema: Schema,
+    /// The names in the workspace of the columns whose case differs there.
+    pub renames: BTreeMap<String, String>,
+}
+
+/// A reason for which models were not imported.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct BlockingCause {
+    pub reason: String,
+    /// The names of the resources that have this problem themselves.
+    pub resources: Vec<String>,
+    /// The number of models among these and downstream of them. Such a model either is not
+    /// imported, or still depends on a table that dbt builds.
+    pub blocked_models: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -135,6 +167,8 @@ impl ProjectLocation {
 pub(super) struct ImportRejection {
     pub(super) location: ProjectLocation,
     pub(super) reason: String,
+    /// Whether the only problem is an upstream resource that is not imported.
+    pub(super) is_inherited: bool,
 }
 
 impl ImportRejection {
@@ -142,12 +176,13 @@ impl ImportRejection {
         Self {
             location: location.clone(),
             reason: reason.into(),
+            is_inherited: false,
         }
     }
 }
 
 /// A set of findings, so that a setting shared by many models is reported once.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct DbtFindings(pub(super) BTreeSet<DbtFinding>);
 
 impl DbtFindings {
@@ -180,8 +215,7 @@ impl DbtFindings {
     /// Reports a key of a file that the import does not use.
     pub(super) fn ignore(&mut self, location: &ProjectLocation, key: &str) {
         let reason = match key {
-            "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end"
-            | "sql_header" => {
+            "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "sql_header" => {
                 return self.add(
                     FindingEffect::Changed,
                     location,
@@ -196,10 +230,6 @@ impl DbtFindings {
                 "add `@freshness` to the contract if a run should fail with old rows"
             }
             "tags" => "write a label such as `@nightly` above the scenario",
-            "versions" => {
-                "each version is a separate model; the columns and settings of single versions \
-                 are not read"
-            }
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",
         };

@@ -18,23 +18,19 @@ struct ScenarioInput<'b> {
 }
 
 impl ScenarioInput<'_> {
-    fn is_snapshot(&self) -> bool {
-        self.built.valid_from.is_some()
-    }
-
     /// Whether a query can read it without a `@source`.
     fn is_plain_reference(&self) -> bool {
-        self.built.location.is_none() && self.view == self.id && !self.is_snapshot()
+        self.built.location.is_none() && self.view == self.id && self.built.renames.is_empty()
     }
 
     fn source(&self) -> String {
         let Self { id, view, built } = self;
+        let view = &built.source_name(view);
         match &built.location {
             Some(location) => {
                 let contract = &built.contract.name;
                 format!("  @source({location}, contract={contract}) as {view}")
             }
-            None if self.is_snapshot() => format!("  @source({id}) as {view}_versions"),
             None if view == id => format!("  @source({id})"),
             None => format!("  @source({id}) as {view}"),
         }
@@ -105,10 +101,16 @@ fn steps(
     };
 
     let mut lines = Vec::new();
-    for ScenarioInput { view, .. } in inputs.iter().filter(|input| input.is_snapshot()) {
+    for ScenarioInput { view, built, .. } in inputs.iter().filter(|it| !it.built.renames.is_empty())
+    {
+        let rename = |(from, to): (&String, &String)| {
+            format!("{} to {}", readable_name(from), readable_name(to))
+        };
+        let renames: Vec<String> = built.renames.iter().map(rename).collect();
         lines.push(format!(
-            "  @step(name={view}, from={view}_versions)\n    \
-             @do rename valid_from to dbt_valid_from, valid_to to dbt_valid_to"
+            "  @step(name={view}, from={})\n    @do rename {}",
+            built.source_name(view),
+            renames.join(", ")
         ));
     }
 

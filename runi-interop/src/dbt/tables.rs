@@ -3,26 +3,28 @@
 use super::DbtDialect;
 use super::build::{BuiltResource, ResourceBuilder};
 use super::external::{ExternalFile, ExternalFormat};
-use super::project::{DbtResource, ResourceConfig, items, plain, text};
+use super::manifest::CatalogColumn;
+use super::project::{DbtResource, external_location, plain};
 use super::report::{ImportRejection, ProjectLocation};
 use super::sql::data_type;
+use super::warehouse::{CONNECTION, qualified_name, same_name};
 use crate::ImportError;
 use crate::import::{ImportFormat, ImportInput, ImportOptions, import};
+use arrow::array::{Array, StringArray};
+use arrow::compute::cast;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
 use chrono::{NaiveDate, NaiveDateTime};
+use runi_io::types::to_arrow;
 use runi_lang::syntax::write;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::{DataType, TimeUnit};
-use serde_json::Value;
 use std::path::Path;
 
 const MAX_CSV_BYTES: usize = 128 * 1024 * 1024;
 
-/// The name of the connection that sources in a warehouse use.
-pub(super) const CONNECTION: &str = "warehouse";
-
 /// The header and the rows of a CSV text.
-pub(super) fn read_csv(
+fn read_csv(
     text: &str,
     delimiter: u8,
     location: &ProjectLocation,
@@ -114,288 +116,316 @@ fn sample_columns(
     Ok((schema, imported.arguments))
 }
 
-impl ResourceBuilder<'_> {
-    fn known_type(
-        &self,
-        column: &str,
-        name: &str,
-        location: &ProjectLocation,
-    ) -> Result<DataType, ImportRejection> {
-        data_type(name, self.project.dialect).ok_or_else(|| {
-            ImportRejection::new(
-                location,
-                format!("the import does not know the type `{name}` of `{column}`"),
-            )
+fn is_null(cell: &str) -> bool {
+    cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null")
+}
+
+/// The cells of a column as the warehouse stores them: it rounds decimals, and accepts more
+/// notations than a CSV source does. Fails with the index of the first cell that does not fit.
+fn stored_cells(cells: &[&str], ty: &DataType) -> Result<Vec<String>, usize> {
+    let prepared: StringArray = cells
+        .iter()
+        .map(|cell| match ty {
+            _ if is_null(cell) => None,
+            DataType::Int64 => Some(strip_zero_fraction(cell.trim())),
+            _ => Some(cell.trim()),
         })
+        .collect();
+    let is_converted = ty.is_numeric()
+        || matches!(
+            ty,
+            DataType::Boolean | DataType::Date | DataType::Timestamp { .. }
+        );
+    if !is_converted {
+        let cells = prepared.iter().map(Option::unwrap_or_default);
+        return Ok(cells.map(str::to_owned).collect());
     }
 
+    let values = cast(&prepared, &to_arrow(ty)).map_err(|_| 0_usize)?;
+    let formatter = ArrayFormatter::try_new(&values, &FormatOptions::new()).map_err(|_| 0_usize)?;
+    let stored = |row: usize| {
+        let fits = values.is_valid(row) || prepared.is_null(row);
+        fits.then(|| formatter.value(row).to_string()).ok_or(row)
+    };
+    (0..cells.len()).map(stored).collect()
+}
+
+impl ResourceBuilder<'_> {
     pub(super) fn seed(
         &mut self,
-        index: usize,
         resource: &DbtResource,
-        config: &mut ResourceConfig,
     ) -> Result<BuiltResource, ImportRejection> {
-        self.csv(index, resource, config, &resource.location.file, None)
+        let delimiter = resource.node.text_setting("delimiter");
+        let delimiter = delimiter.and_then(|text| text.bytes().next());
+        self.csv(
+            resource,
+            std::slice::from_ref(&resource.location.file),
+            delimiter,
+        )
     }
 
-    /// Copies a CSV file, with the names and the nulls that the table would have in the warehouse.
+    /// Copies CSV files into one, with the names, types and values of the table in the warehouse.
     fn csv(
         &mut self,
-        index: usize,
         resource: &DbtResource,
-        config: &mut ResourceConfig,
-        file: &str,
+        files: &[String],
         delimiter: Option<u8>,
     ) -> Result<BuiltResource, ImportRejection> {
-        let location = ProjectLocation::new(file, 1);
-        let delimiter = self
-            .take_setting(index, config, "delimiter")?
-            .and_then(|text| text.bytes().next())
-            .or(delimiter)
-            .unwrap_or(b',');
-        let records = read_csv(
-            &self.project.files.text_up_to(file, MAX_CSV_BYTES)?,
-            delimiter,
-            &location,
-        )?;
-        let (header, rows) = records
-            .split_first()
-            .ok_or_else(|| ImportRejection::new(&location, "the file has no header"))?;
+        let (header, rows) = self.csv_records(resource, files, delimiter.unwrap_or(b','))?;
 
-        let declared = config.remove("column_types");
-        let is_null =
-            |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
         let mut schema = Schema::default();
-        for (at, name) in header.iter().map(str::trim).enumerate() {
-            let types = declared
-                .iter()
-                .filter_map(|setting| Some((setting.value.as_object()?, &setting.location)));
-            let mut types = types.flat_map(|(types, location)| {
-                types.iter().map(move |(column, ty)| (column, ty, location))
-            });
-            let ty = match types.find(|(column, ..)| column.eq_ignore_ascii_case(name)) {
-                Some((_, ty, location)) => {
-                    let ty = self.text(index, location, &plain(ty))?;
-                    self.known_type(name, &ty, location)?
-                }
-                None => {
-                    let mut cells = rows
-                        .iter()
-                        .filter_map(|row| row.get(at))
-                        .filter(|cell| !is_null(cell));
-                    let ty = infer(cells.clone());
-                    if ty == DataType::String
-                        && cells
-                            .all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
-                    {
-                        self.report_change(
-                            resource,
-                            &location,
-                            &format!(
-                                "`{name}` is a string, but dbt may read it as a \
-                             time; set its `column_types`"
-                            ),
-                        );
-                    }
-                    ty
-                }
-            };
+        let mut columns = Vec::new();
+        for (position, name) in header.iter().map(str::trim).enumerate() {
+            let cells: Vec<&str> = rows.iter().filter_map(|row| row.get(position)).collect();
+            let (name, ty) = self.csv_column(resource, name, &cells);
+            if schema.get(&name).is_some() {
+                return Err(same_name(resource, &name));
+            }
 
+            // DuckDB reads the file itself, and preserves the string `null`.
+            let keeps_null_string = self.project.dialect == DbtDialect::DuckDb;
+            let text = |cell: &&str| match keeps_null_string || !is_null(cell) {
+                true => (*cell).to_owned(),
+                false => String::new(),
+            };
+            columns.push(match ty {
+                DataType::String => cells.iter().map(text).collect(),
+                _ => stored_cells(&cells, &ty).map_err(|row| {
+                    let reason = format!("a value of `{name}` is not a valid `{ty}`");
+                    ImportRejection::new(&resource.location.below(row + 1), reason)
+                })?,
+            });
             schema.columns.push(Column {
-                name: name.to_lowercase(),
+                name,
                 ty,
                 nullable: true,
             });
         }
 
-        if header.iter().any(|name| name != name.to_lowercase()) {
-            self.report_change(
-                resource,
-                &location,
-                "the names of its columns are now in lower case",
-            );
-        }
-
-        // DuckDB reads the file itself, and preserves the string `null`.
-        let keeps_null_string = self.project.dialect == DbtDialect::DuckDb;
         let mut csv = csv_line(schema.names());
-        for row in rows {
-            csv += &csv_line(row.iter().zip(&schema.columns).map(
-                |(cell, column)| match column.ty {
-                    DataType::String if keeps_null_string || !is_null(cell) => cell,
-                    _ if is_null(cell) => "",
-                    DataType::Timestamp { zone: None, .. } => cell.trim().trim_end_matches('Z'),
-                    DataType::Int64 => strip_zero_fraction(cell.trim()),
-                    _ => cell.trim(),
-                },
-            ));
+        for row in 0..rows.len() {
+            let cells = columns
+                .iter()
+                .filter_map(|cells: &Vec<String>| cells.get(row));
+            csv += &csv_line(cells.map(String::as_str));
         }
-
         Ok(BuiltResource {
             csv: Some(csv),
             ..BuiltResource::new(resource, &schema)
         })
     }
 
-    pub(super) fn source(
-        &mut self,
-        index: usize,
+    /// The header that the files share, and all their rows.
+    fn csv_records(
+        &self,
         resource: &DbtResource,
-        config: &mut ResourceConfig,
-    ) -> Result<BuiltResource, ImportRejection> {
-        let table = self
-            .take_setting(index, config, "identifier")?
-            .unwrap_or_default();
-        let meta = config
-            .get_mut("meta")
-            .and_then(|meta| meta.value.as_object_mut()?.remove("external_location"));
-        let external = meta.or_else(|| {
-            config
-                .remove("external_location")
-                .map(|setting| setting.value)
-        });
+        files: &[String],
+        delimiter: u8,
+    ) -> Result<(csv::StringRecord, Vec<csv::StringRecord>), ImportRejection> {
+        let mut header = None;
+        let mut rows = Vec::new();
+        for file in files {
+            let location = ProjectLocation::new(file, 1);
+            let text = self.project.files.text_up_to(file, MAX_CSV_BYTES)?;
+            let mut records = read_csv(&text, delimiter, &location)?.into_iter();
 
-        if let Some(location) = external.as_ref().map(plain) {
-            let location = location
-                .replace("{name}", &table)
-                .replace("{identifier}", &table);
-            return self
-                .external_source(index, resource, config, &location)
-                .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason));
+            let own_header = records.next();
+            if *header.get_or_insert_with(|| own_header.clone()) != own_header {
+                let reason = format!("`{file}` has other columns than the first file");
+                return Err(ImportRejection::new(&location, reason));
+            }
+            rows.extend(records);
         }
 
-        let mut built = BuiltResource::new(resource, &self.declared_columns(resource)?);
-        let schema = self
-            .take_setting(index, config, "schema")?
-            .unwrap_or_default();
-        let quoted = |text: &str| {
-            write::text(text).ok_or_else(|| {
-                ImportRejection::new(&resource.location, "its name contains a line break")
-            })
-        };
-        let table = quoted(&format!("{schema}.{table}"))?;
+        let missing = || ImportRejection::new(&resource.location, "its file has no header");
+        Ok((header.flatten().ok_or_else(missing)?, rows))
+    }
 
-        let (data_location, reason) = match (self.project.dialect, &self.project.database) {
-            (DbtDialect::DuckDb, Some(file)) => (
-                format!("type=duckdb, path={}, table={table}", quoted(file)?),
-                format!("scenarios expect `{file}` in the workspace"),
-            ),
-            (dialect @ (DbtDialect::Postgres | DbtDialect::Snowflake), _) => (
+    /// The name and the type of a column: from the catalog, from `column_types`, or inferred.
+    fn csv_column(
+        &mut self,
+        resource: &DbtResource,
+        name: &str,
+        cells: &[&str],
+    ) -> (String, DataType) {
+        let dialect = self.project.dialect;
+        let mut in_catalog = resource.catalog_columns.iter();
+        let in_catalog = in_catalog.find(|column| column.name.eq_ignore_ascii_case(name));
+
+        let configured = resource.node.setting("column_types");
+        let mut configured = configured
+            .and_then(|types| types.as_object())
+            .into_iter()
+            .flatten();
+        let configured = configured.find(|(column, _)| column.eq_ignore_ascii_case(name));
+
+        let stored_name =
+            in_catalog.map_or(name.to_lowercase(), |it| dialect.stored_name(&it.name));
+        let declared = in_catalog.map(|column| column.ty.clone());
+        if let Some(declared) = declared.or(configured.map(|(_, ty)| plain(ty))) {
+            let ty = self.known_type(resource, name, &declared);
+            return (stored_name, ty);
+        }
+
+        let mut values = cells.iter().copied().filter(|cell| !is_null(cell));
+        let ty = infer(values.clone());
+        if ty == DataType::String
+            && values.all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
+        {
+            let reason = format!(
+                "`{name}` is a string, but dbt may read it as a time; set its `column_types`"
+            );
+            self.report_change(resource, &resource.location, &reason);
+        }
+        (stored_name, ty)
+    }
+
+    /// Maps a type of the warehouse. An unknown one is reported, and read as text.
+    fn known_type(&mut self, resource: &DbtResource, column: &str, name: &str) -> DataType {
+        data_type(name, self.project.dialect).unwrap_or_else(|| {
+            let reason = format!("`{column}` is a string, because Runi lacks the type `{name}`");
+            self.report_change(resource, &resource.location, &reason);
+            DataType::String
+        })
+    }
+
+    pub(super) fn source(
+        &mut self,
+        resource: &DbtResource,
+    ) -> Result<BuiltResource, ImportRejection> {
+        match external_location(&resource.node) {
+            Some(location) => self
+                .external_source(resource, &location)
+                .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason)),
+            None => self.warehouse_source(resource),
+        }
+    }
+
+    /// A resource that scenarios read from its table in the warehouse.
+    pub(super) fn warehouse_source(
+        &mut self,
+        resource: &DbtResource,
+    ) -> Result<BuiltResource, ImportRejection> {
+        let columns = self.source_columns(resource)?;
+        for column in &columns {
+            self.known_type(resource, &column.name, &column.ty);
+        }
+        let (schema, renames) = self.project.catalog_schema(resource, &columns)?;
+        let mut built = BuiltResource::new(resource, &schema);
+        built.renames = renames;
+
+        let table = quoted(resource, &qualified_name(resource))?;
+        let location = match (self.project.dialect, self.project.duckdb_file(resource)) {
+            (_, Some(file)) => {
+                built.external_file = Some(self.project.files.absolute(&file));
+                let name = file.rsplit('/').next().unwrap_or_default();
+                format!(
+                    "type=duckdb, path={}, table={table}",
+                    quoted(resource, name)?
+                )
+            }
+            (dialect @ (DbtDialect::Postgres | DbtDialect::Snowflake), _) => {
+                let reason = format!(
+                    "scenarios read it through the connection `{CONNECTION}`; check its address \
+                     in `Runi.toml`"
+                );
+                self.report_change(resource, &resource.location, &reason);
                 format!(
                     "type={}, connection={CONNECTION}, table={table}",
                     dialect.name()
-                ),
-                format!(
-                    "scenarios read it through the connection `{CONNECTION}`; enter its address \
-                     in `Runi.toml`"
-                ),
-            ),
+                )
+            }
             _ => {
                 let file = format!("data/{}.parquet", resource.id);
-                (
-                    format!("type=parquet, path=\"{file}\""),
-                    format!("Runi cannot connect to it; export the table to `{file}`"),
-                )
+                let reason = format!("Runi cannot connect to it; export the table to `{file}`");
+                self.report_change(resource, &resource.location, &reason);
+                format!("type=parquet, path=\"{file}\"")
             }
         };
 
-        self.report_change(resource, &resource.location, &reason);
-        built.location = Some(data_location);
+        built.location = Some(location);
+        built.has_contract = true;
         // Integers of all sizes are read as `int64`.
         built.contract.drift.retyped = OnFail::Warn;
         Ok(built)
     }
 
-    /// A source that DuckDB reads from the file at its `external_location`.
+    /// A source that DuckDB reads from the files at its `external_location`.
     fn external_source(
         &mut self,
-        index: usize,
         resource: &DbtResource,
-        config: &mut ResourceConfig,
         location: &str,
     ) -> Result<BuiltResource, ImportRejection> {
         let reject = |reason: String| ImportRejection::new(&resource.location, reason);
         let ExternalFile { path, format } =
             ExternalFile::parse(location).map_err(|error| reject(error.to_string()))?;
+        let files = self.project.files.matching(&path);
+        let first = files
+            .first()
+            .ok_or_else(|| reject(format!("no file matches `{path}`")))?;
 
         let (format, ty) = match format {
             ExternalFormat::Json => (ImportFormat::Json, "json"),
             ExternalFormat::Parquet => (ImportFormat::Parquet, "parquet"),
             ExternalFormat::Csv { delimiter } => {
-                let reason = "scenarios read a copy of its file in `data/`";
+                let reason = "scenarios read a copy of its rows in `data/`";
                 self.report_change(resource, &resource.location, reason);
-                return self.csv(index, resource, config, &path, delimiter);
+                return self.csv(resource, &files, delimiter);
             }
         };
 
-        let file = self.project.files.locate(&path, usize::MAX)?;
+        let sample = self.project.files.locate(first, usize::MAX)?;
         let (schema, options) =
-            sample_columns(format, &path, &file).map_err(|error| reject(error.to_string()))?;
-        let quoted = write::text(&path)
-            .ok_or_else(|| reject("its path contains a line break".to_owned()))?;
-        let reason = format!("scenarios expect `{path}` in the workspace");
-        self.report_change(resource, &resource.location, &reason);
+            sample_columns(format, first, &sample).map_err(|error| reject(error.to_string()))?;
 
-        let mut arguments = vec![format!("type={ty}"), format!("path={quoted}")];
+        let lower_case = |name: &str| {
+            (name.to_lowercase() != name).then(|| (name.to_owned(), name.to_lowercase()))
+        };
+        let mut arguments = vec![
+            format!("type={ty}"),
+            format!("path={}", quoted(resource, &path)?),
+        ];
         arguments.extend(options);
         Ok(BuiltResource {
             location: Some(arguments.join(", ")),
+            external_file: Some(self.project.files.absolute(&path)),
+            renames: schema.names().filter_map(lower_case).collect(),
             ..BuiltResource::new(resource, &schema)
         })
     }
 
     /// The columns in dbt's catalog, or else those of the YAML file.
-    fn declared_columns(&mut self, resource: &DbtResource) -> Result<Schema, ImportRejection> {
-        let entry = self.catalog.get("sources").and_then(|sources| {
-            sources.get(format!("source.{}.{}", self.project.name, resource.name))
-        });
-        let mut listed: Vec<&Value> = entry
-            .and_then(|entry| entry.get("columns")?.as_object())
-            .into_iter()
-            .flat_map(|all| all.values())
-            .collect();
-        listed.sort_by_key(|column| column.get("index").and_then(Value::as_u64));
-        let mut columns: Vec<_> = listed
-            .iter()
-            .map(|column| (column.get("name").map(plain), column.get("type").map(plain)))
-            .collect();
-
-        let is_complete = !columns.is_empty();
-        if !is_complete {
-            let declared = resource
-                .properties
-                .iter()
-                .flat_map(|entry| items(&entry.node, "columns"));
-            columns = declared
-                .map(|column| (text(column, "name"), text(column, "data_type")))
-                .collect();
+    fn source_columns(
+        &mut self,
+        resource: &DbtResource,
+    ) -> Result<Vec<CatalogColumn>, ImportRejection> {
+        if !resource.catalog_columns.is_empty() {
+            return Ok(resource.catalog_columns.clone());
         }
 
-        let unknown = || {
+        let declared: Option<Vec<CatalogColumn>> = resource
+            .node
+            .columns()
+            .map(|column| {
+                Some(CatalogColumn::new(
+                    column.name.to_lowercase(),
+                    column.data_type?,
+                ))
+            })
+            .collect();
+        let columns = declared.filter(|columns| !columns.is_empty()).ok_or_else(|| {
             let reason = "the types of its columns are unknown; run `dbt docs generate`, or give \
                  each column a `data_type`";
             ImportRejection::new(&resource.location, reason)
-        };
-        let mut schema = Schema::default();
-        for (name, ty) in columns {
-            let (name, ty) = name.zip(ty).ok_or_else(unknown)?;
-            schema.columns.push(Column {
-                ty: self.known_type(&name, &ty, &resource.location)?,
-                name: name.to_lowercase(),
-                nullable: true,
-            });
-        }
+        })?;
 
-        if schema.columns.is_empty() {
-            return Err(unknown());
-        }
-        if !is_complete {
-            self.report_change(
-                resource,
-                &resource.location,
-                "it has only the columns that are listed here, also for `select *`",
-            );
-        }
-        Ok(schema)
+        let reason = "it has only the columns that are listed here, also for `select *`";
+        self.report_change(resource, &resource.location, reason);
+        Ok(columns)
     }
+}
+
+fn quoted(resource: &DbtResource, text: &str) -> Result<String, ImportRejection> {
+    write::text(text)
+        .ok_or_else(|| ImportRejection::new(&resource.location, "its name contains a line break"))
 }

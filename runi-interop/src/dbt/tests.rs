@@ -2,8 +2,9 @@
 //! that runs its query.
 
 use super::build::{BuildState, BuiltResource, ResourceBuilder};
-use super::project::{ConfigValue, DbtResource, ResourceConfig, plain, text};
-use super::report::{DbtResourceKind, FindingEffect, ImportRejection};
+use super::manifest::Node;
+use super::project::{DbtProject, DbtResource, plain};
+use super::report::{DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation};
 use super::sql::literal;
 use crate::check::find_errors;
 use runi_model::contract::{
@@ -11,84 +12,110 @@ use runi_model::contract::{
 };
 use runi_model::sql::readable_name;
 use serde_json::{Map, Value};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// A test in a YAML file.
+/// The packages whose generic tests have rules with the same meaning.
+const KNOWN_PACKAGES: [&str; 2] = ["dbt", "dbt_utils"];
+
+/// The defaults of the settings that decide whether a test fails.
+const DEFAULT_COUNT: &str = "count(*)";
+const DEFAULT_THRESHOLD: &str = "!= 0";
+
+/// A test of a column that fails if any row violates it.
 #[derive(Debug)]
-pub(super) struct GenericTest {
-    /// Such as `unique` or `dbt_utils.accepted_range`.
-    pub(super) name: String,
-    /// The index of the tested resource.
-    pub(super) target: usize,
-    pub(super) column: Option<String>,
-    pub(super) arguments: Map<String, Value>,
+pub(super) struct GenericTest<'p> {
+    index: usize,
+    resource: &'p DbtResource,
+    /// The package and the name of its macro, such as `dbt.unique`.
+    name: String,
+    column: &'p str,
+    /// Without the tested model and column.
+    arguments: Map<String, Value>,
+    on_fail: Option<OnFail>,
 }
 
-impl GenericTest {
-    /// A template that calls the macro of the test, for the rows that pass the `filter`.
-    pub(super) fn code(&self, filter: Option<ConfigValue>) -> String {
-        let mut model = format!("__relation({})", self.target);
-        if let Some(filter) = filter {
-            model = format!(
-                "'(select * from ' ~ {model} ~ ' where ' ~ render({}) ~ ') as dbt_subquery'",
-                filter.value
-            );
-        }
+fn only_warns(test: &Node) -> bool {
+    let severity = test.text_setting("severity");
+    severity.is_some_and(|severity| severity.eq_ignore_ascii_case("warn"))
+}
 
-        let column = self
-            .column
-            .iter()
-            .map(|column| format!(", column_name={}", Value::from(column.as_str())));
-        let arguments: String = column
-            .chain(
-                self.arguments
-                    .iter()
-                    .map(|(key, value)| format!(", {key}={}", expression(value))),
-            )
+/// The aggregate over the rows of a test, and the comparison with which it fails. `None` if one row
+/// is enough.
+fn threshold(test: &Node) -> Option<(&str, &str)> {
+    let key = if only_warns(test) {
+        "warn_if"
+    } else {
+        "error_if"
+    };
+    let count = test.text_setting("fail_calc").unwrap_or(DEFAULT_COUNT);
+    let comparison = test.text_setting(key).unwrap_or(DEFAULT_THRESHOLD);
+
+    Some((count, comparison)).filter(|custom| *custom != (DEFAULT_COUNT, DEFAULT_THRESHOLD))
+}
+
+impl DbtProject {
+    /// The tests that could be rules, by the index of the tested resource.
+    pub(super) fn generic_tests(&self) -> BTreeMap<usize, Vec<GenericTest<'_>>> {
+        // A project can replace the implementation of a package's test with `ADAPTER__test_NAME`.
+        let overridden: BTreeSet<&str> = self
+            .manifest
+            .macros
+            .values()
+            .filter(|found| found.package_name == self.name)
+            .filter_map(|found| Some(found.name.split_once("__test_")?.1))
             .collect();
 
-        let name = self.name.rsplit_once('.').map_or_else(
-            || format!("test_{}", self.name),
-            |(package, name)| format!("{package}.test_{name}"),
-        );
-        format!("{{{{ {name}(model={model}{arguments}) }}}}")
-    }
-}
-
-/// Converts an argument to a Jinja expression. Strings such as `ref('orders')` are calls.
-fn expression(value: &Value) -> String {
-    match value {
-        Value::Null => "none".to_owned(),
-        Value::Array(items) => format!(
-            "[{}]",
-            items.iter().map(expression).collect::<Vec<_>>().join(", ")
-        ),
-        Value::String(text) => match text
-            .trim()
-            .strip_prefix("{{")
-            .and_then(|text| text.strip_suffix("}}"))
-        {
-            Some(inner) if !inner.contains("{{") => inner.to_owned(),
-            _ if text.contains("{{") => format!("render({value})"),
-            _ if ["ref(", "source(", "var(", "env_var("]
-                .iter()
-                .any(|call| text.trim().starts_with(call)) =>
-            {
-                text.clone()
+        let mut tests = BTreeMap::<usize, Vec<GenericTest<'_>>>::new();
+        for (index, resource) in self.resources.iter().enumerate() {
+            if let Some((tested, test)) = self.generic_test(index, resource, &overridden) {
+                tests.entry(tested).or_default().push(test);
             }
-            _ => value.to_string(),
-        },
-        _ => value.to_string(),
+        }
+        tests
+    }
+
+    fn generic_test<'p>(
+        &self,
+        index: usize,
+        resource: &'p DbtResource,
+        overridden: &BTreeSet<&str>,
+    ) -> Option<(usize, GenericTest<'p>)> {
+        let node = &resource.node;
+        let metadata = node.test_metadata.as_ref()?;
+        if node.setting("where").is_some()
+            || threshold(node).is_some()
+            || overridden.contains(metadata.name.as_str())
+        {
+            return None;
+        }
+
+        let package = KNOWN_PACKAGES.into_iter().find(|package| {
+            let unique_id = format!("macro.{package}.test_{}", metadata.name);
+            node.depends_on.macros.contains(&unique_id)
+        })?;
+
+        // The model is `{{ get_where_subquery(CALL) }}`.
+        let mut arguments = metadata.kwargs.clone();
+        let model = plain(&arguments.shift_remove("model")?);
+        let (_, call) = model.split_once('(')?;
+        let tested = self.resolve_call(node, call.rsplit_once(')')?.0)?;
+        arguments.shift_remove("column_name");
+
+        let test = GenericTest {
+            index,
+            resource,
+            name: format!("{package}.{}", metadata.name),
+            column: metadata.kwargs.get("column_name")?.as_str()?,
+            arguments,
+            on_fail: only_warns(node).then_some(OnFail::Warn),
+        };
+        Some((tested, test))
     }
 }
 
 /// Adds the rule that means the same as the test.
-fn add_rule(
-    contract: &mut Contract,
-    generic: &GenericTest,
-    column: &str,
-    on_fail: Option<OnFail>,
-) -> Option<()> {
+fn add_rule(contract: &mut Contract, generic: &GenericTest<'_>, column: &str) -> Option<()> {
+    let on_fail = generic.on_fail;
     let has_only = |keys: &[&str]| {
         generic
             .arguments
@@ -101,7 +128,7 @@ fn add_rule(
         .find(|field| field.name == column)?;
 
     match generic.name.as_str() {
-        "not_null" if has_only(&[]) => {
+        "dbt.not_null" if has_only(&[]) => {
             field.rules.required = Some(
                 field
                     .rules
@@ -109,7 +136,7 @@ fn add_rule(
                     .map_or(on_fail, |earlier| earlier.and(on_fail)),
             )
         }
-        "unique" if has_only(&[]) && field.rules.unique.is_none() => {
+        "dbt.unique" if has_only(&[]) && field.rules.unique.is_none() => {
             let columns = vec![column.to_owned()];
             if !contract.keys.iter().any(|key| key.columns == columns) {
                 field.rules.unique = Some(UniqueKey {
@@ -121,7 +148,7 @@ fn add_rule(
                 });
             }
         }
-        "accepted_values" if has_only(&["values", "quote"]) => {
+        "dbt.accepted_values" if has_only(&["values", "quote"]) => {
             let value = |value: &Value| match value {
                 Value::String(text) if text.contains("{{") => None,
                 Value::String(_) | Value::Number(_) if field.ty.is_textual() => {
@@ -173,180 +200,131 @@ fn add_rule(
     Some(())
 }
 
-impl<'p> ResourceBuilder<'p> {
-    /// Whether the test only warns.
-    fn warns(
-        &mut self,
-        index: usize,
-        config: &mut ResourceConfig,
-    ) -> Result<bool, ImportRejection> {
-        Ok(self
-            .take_setting(index, config, "severity")?
-            .is_some_and(|severity| severity.trim().eq_ignore_ascii_case("warn")))
-    }
-
-    /// Reads the settings of a test that becomes a scenario, and returns whether it only warns.
-    pub(super) fn test_settings(
-        &mut self,
-        index: usize,
-        test: &DbtResource,
-        config: &mut ResourceConfig,
-    ) -> Result<bool, ImportRejection> {
-        for (key, setting) in ["error_if", "warn_if", "fail_calc"]
-            .into_iter()
-            .filter_map(|key| config.remove_entry(key))
-        {
-            self.report_change(
-                test,
-                &setting.location,
-                &format!("one row is enough for the test to fail, whatever `{key}` says"),
+impl ResourceBuilder<'_> {
+    /// Builds a test that becomes a scenario, which fails if its query finds rows.
+    pub(super) fn test(&mut self, test: &DbtResource) -> Result<BuiltResource, ImportRejection> {
+        let mut sql = self.project.full_query(test)?;
+        if let Some((count, comparison)) = threshold(&test.node) {
+            sql = format!(
+                "select failures from (\nselect {count} as failures from (\n{sql}\n) as test_rows\n\
+                 ) as test_result where failures {comparison}"
             );
         }
-        let warns = self.warns(index, config)?;
-        if !warns {
-            self.report_change(
-                test,
-                &test.location,
-                "it is a scenario of its own; if it fails, the models that read \
-                 the tested one may run anyway",
+
+        let mut built = self.query(test, &sql)?;
+        built.warns = only_warns(&test.node);
+        if !built.warns {
+            self.findings.add(
+                FindingEffect::Changed,
+                &ProjectLocation::new(super::PROJECT_FILE, 1),
+                "tests in `features/tests/`",
+                "each is a scenario of its own; if it fails, the models that read the tested one \
+                 may run anyway",
             );
         }
-        Ok(warns)
+        Ok(built)
     }
 
-    /// The test, its column and its policy, if its settings allow a rule.
-    fn rule_candidate(
-        &mut self,
-        index: usize,
-        tested: &BuiltResource,
-    ) -> Option<(&'p GenericTest, String, Option<OnFail>)> {
-        let test = self
-            .project
-            .resources
-            .get(index)
-            .filter(|_| !self.states.contains_key(&index))?;
-        let generic = test.generic.as_ref()?;
-        let mut config = test.config.clone();
-        let is_plain = self.is_enabled(index, &mut config).ok()?
-            && !self.jinja.is_overridden(&format!("test_{}", generic.name));
-        let on_fail = self.warns(index, &mut config).ok()?.then_some(OnFail::Warn);
-
-        let changes_result = ["where", "error_if", "warn_if", "fail_calc"]
-            .iter()
-            .any(|key| config.contains_key(*key));
-        // A contract checks the rows of one run, and the test all versions of a snapshot.
-        if !is_plain || changes_result || tested.valid_from.is_some() {
-            return None;
-        }
-
-        for (key, setting) in &config {
-            self.findings.ignore(&setting.location, key);
-        }
-        Some((generic, tested.column(generic.column.as_ref()?)?, on_fail))
-    }
-
-    fn accept_rule(&mut self, test: usize, tested: &mut BuiltResource) {
-        tested.rules.push(test);
+    fn accept_rule(&mut self, test: &GenericTest<'_>, tested: &mut BuiltResource) {
+        tested.rules.push(test.index);
         tested.has_contract = true;
-        self.states.insert(test, BuildState::Done);
-        let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, \
-                      while dbt tests the table after writing it";
+        self.states.insert(test.index, BuildState::Done);
+
+        self.report_other_settings(test.resource);
         self.findings.add(
             FindingEffect::Changed,
-            &super::report::ProjectLocation::new(super::PROJECT_FILE, 1),
+            &ProjectLocation::new(super::PROJECT_FILE, 1),
             "tests of columns",
-            reason,
+            "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, while dbt \
+             tests the table after writing it",
         );
     }
 
     /// Adds the tests that concern only the rows of this resource.
     pub(super) fn add_rules(&mut self, index: usize, built: &mut BuiltResource) {
-        for test in self.tests.remove(&index).unwrap_or_default() {
-            let Some((generic, column, on_fail)) = self.rule_candidate(test, built) else {
-                continue;
-            };
+        let tests = self.tests.remove(&index).unwrap_or_default();
+
+        // A contract checks the rows of one run, and a test all versions of a snapshot. The contract
+        // of an external table is only checked if a scenario reads it.
+        if built.valid_from.is_some() || built.location.is_some() {
+            return;
+        }
+
+        let mut others = Vec::new();
+        for test in tests {
             let mut contract = built.contract.clone();
-            if add_rule(&mut contract, generic, &column, on_fail).is_some()
-                && find_errors(&contract).is_ok_and(|errors| errors.is_empty())
-            {
+            let column = built.column(test.column);
+            let is_added = column.and_then(|column| add_rule(&mut contract, &test, &column));
+
+            if is_added.is_some() && find_errors(&contract).is_ok_and(|errors| errors.is_empty()) {
                 built.contract = contract;
-                self.accept_rule(test, built);
+                self.accept_rule(&test, built);
+            } else {
+                others.push(test);
+            }
+        }
+        self.tests.insert(index, others);
+    }
+
+    /// Turns tests of `relationships` into `@references`, where the scenario can read the other table.
+    pub(super) fn add_references(&mut self) {
+        for (target, tests) in std::mem::take(&mut self.tests) {
+            for test in tests.iter().filter(|test| test.name == "dbt.relationships") {
+                let Some((parent, view, reference)) = self.reference(test, target) else {
+                    continue;
+                };
+                let Some(mut child) = self.built.remove(&target) else {
+                    continue;
+                };
+
+                // A foreign key names the contract of the other table.
+                self.built
+                    .entry(parent)
+                    .and_modify(|built| built.has_contract = true);
+                child.inputs.entry(parent).or_insert(view);
+                child.contract.references.push(reference);
+                self.accept_rule(test, &mut child);
+                self.built.insert(target, child);
             }
         }
     }
 
-    /// Turns a test of `relationships` into `@references`, if the scenario can read the other
-    /// table.
-    pub(super) fn add_reference(&mut self, test: usize) {
-        let generic = self
-            .project
-            .resources
-            .get(test)
-            .and_then(|test| test.generic.as_ref());
-        let target = generic
-            .filter(|generic| generic.name == "relationships")
-            .map(|generic| generic.target);
-        let Some((target, mut child)) = target.and_then(|target| self.built.remove_entry(&target))
-        else {
-            return;
-        };
-        if let Some((parent, view, reference)) = self.reference(test, &child) {
-            // A foreign key names the contract of the other table.
-            self.built
-                .entry(parent)
-                .and_modify(|built| built.has_contract = true);
-            child.inputs.entry(parent).or_insert(view);
-            child.contract.references.push(reference);
-            self.accept_rule(test, &mut child);
-        }
-        self.built.insert(target, child);
-    }
-
+    /// The referenced resource, a name for it in the scenario of `tested`, and the foreign key.
     fn reference(
-        &mut self,
-        test: usize,
-        child: &BuiltResource,
+        &self,
+        test: &GenericTest<'_>,
+        tested: usize,
     ) -> Option<(usize, String, ForeignKey)> {
-        let (generic, column, on_fail) = self.rule_candidate(test, child)?;
-        let tested = self.project.resources.get(generic.target)?;
-        // Unit tests do not have rows for the other table.
-        let has_unit_tests = self
-            .project
-            .unit_tests
-            .iter()
-            .any(|unit| text(&unit.node, "model").as_ref() == Some(&tested.name));
+        let project = self.project;
+        let call = test.arguments.get("to")?.as_str()?;
+        let index = project.resolve_call(&test.resource.node, call)?;
+        let (child, parent) = (self.built.get(&tested)?, self.built.get(&index)?);
 
-        let to = format!("{{{{ {} }}}}", expression(generic.arguments.get("to")?));
-        let index = *self
-            .jinja
-            .render(test, &tested.location, &to)
-            .1
-            .reads
-            .first()?;
-        let parent = self.built.get(&index)?;
-        let target = parent.column(generic.arguments.get("field")?.as_str()?)?;
-
+        let column = child.column(test.column)?;
+        let target = parent.column(test.arguments.get("field")?.as_str()?)?;
         let fits = child.contract.field(&column)?.ty == parent.contract.field(&target)?.ty
-            && parent.valid_from.is_none();
+            && parent.renames.is_empty();
+
+        // Unit tests do not have rows for the other table.
+        let mut units = project.manifest.unit_tests.values();
+        let has_unit_tests = units.any(|unit| project.tested_model(unit) == Some(tested));
         if !fits
             || has_unit_tests
-            || tested.kind == DbtResourceKind::Source
-            || self.upstream(index).contains(&generic.target)
+            || project.resources.get(tested)?.kind == DbtResourceKind::Source
+            || index == tested
+            || self.upstream(index).contains(&tested)
         {
             return None;
         }
 
-        let view = format!("{}_keys", self.project.resources.get(index)?.id);
-        Some((
-            index,
-            view,
-            ForeignKey {
-                column,
-                contract: parent.contract.name.clone(),
-                target,
-                on_fail,
-            },
-        ))
+        let view = format!("{}_keys", project.resources.get(index)?.id);
+        let reference = ForeignKey {
+            column,
+            contract: parent.contract.name.clone(),
+            target,
+            on_fail: test.on_fail,
+        };
+        Some((index, view, reference))
     }
 
     /// The transitive upstream dependencies of a resource.

@@ -1,24 +1,30 @@
 //! Writes the files of the workspace, and leaves out what the compiler rejects. So the result
 //! always passes `runi check`.
 
+use super::FORMAT;
 use super::build::{BuiltResource, ResourceBuilder};
-use super::project::{DbtResource, ONE_ROW, YamlEntry, text};
-use super::report::{DbtImport, DbtResourceKind, FindingEffect, ImportRejection, ImportedResource};
-use super::tables::CONNECTION;
-use super::{DbtDialect, FORMAT};
+use super::manifest::UnitTest;
+use super::project::{DbtProject, DbtResource, ONE_ROW};
+use super::report::{
+    BlockingCause, DbtFindings, DbtImport, DbtResourceKind, FindingEffect, ImportRejection,
+    ImportedResource,
+};
+use super::warehouse::CONNECTION;
 use crate::ImportError;
+use crate::text::one_line;
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::name::{MANIFEST, slug};
 use runi_sql::DataFusionEngine;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type GeneratedFiles = BTreeMap<String, String>;
 
 /// The unit tests of each model, each with its generated example.
-type ExamplesByModel<'p> = BTreeMap<usize, Vec<(&'p YamlEntry, String)>>;
+type ExamplesByModel<'p> = BTreeMap<usize, Vec<(&'p UnitTest, String)>>;
 
 fn contract_path(resource: &DbtResource) -> String {
     format!("contracts/{}{}.contract", resource.folder, resource.id)
@@ -28,94 +34,181 @@ fn feature_path(resource: &DbtResource) -> String {
     format!("features/{}{}.dsl", resource.folder, resource.id)
 }
 
-fn unit_name(unit: &YamlEntry) -> String {
-    text(&unit.node, "name").unwrap_or_default()
+fn unit_subject(unit: &UnitTest) -> String {
+    format!("{} `{}`", DbtResourceKind::UnitTest, unit.name)
 }
 
-fn unit_subject(unit: &YamlEntry) -> String {
-    format!("{} `{}`", DbtResourceKind::UnitTest, unit_name(unit))
+pub(super) fn write(
+    project: &DbtProject,
+    findings: &DbtFindings,
+) -> Result<DbtImport, ImportError> {
+    let mut refused = BTreeMap::new();
+    let mut refused_examples = BTreeMap::new();
+
+    // A refused model changes the column types of its readers, so each attempt starts over. Each
+    // one but the last refuses something new.
+    loop {
+        let mut builder = ResourceBuilder::run(project, &refused, findings.clone());
+        let examples = builder.examples(&refused_examples);
+        let (files, mut errors) = builder.files(&examples);
+        if errors.is_empty() {
+            errors = builder.check(&files)?;
+        }
+        if errors.is_empty() {
+            return Ok(builder.finish(files, &examples));
+        }
+
+        let with_examples: BTreeSet<usize> = examples.into_keys().collect();
+        for (index, reason) in errors {
+            if with_examples.contains(&index) {
+                refused_examples.insert(index, reason);
+            } else if let Some(earlier) = refused.insert(index, reason) {
+                return Err(invalid_workspace(&earlier));
+            }
+        }
+    }
 }
 
-pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<DbtImport, ImportError> {
-    let project = builder.project;
-    let mut examples = ExamplesByModel::new();
-    for unit in &project.unit_tests {
-        match builder.example(unit) {
-            Ok((model, example)) => examples.entry(model).or_default().push((unit, example)),
-            Err(rejection) => builder.findings.reject(&unit_subject(unit), &rejection),
+fn invalid_workspace(reason: &str) -> ImportError {
+    let message = format!("the workspace would be invalid: {reason}");
+    ImportError::unreadable(FORMAT, message, None)
+}
+
+impl<'p> ResourceBuilder<'p> {
+    /// Converts the unit tests, except those of the models in `refused`.
+    fn examples(&mut self, refused: &BTreeMap<usize, String>) -> ExamplesByModel<'p> {
+        let project = self.project;
+        let mut examples = ExamplesByModel::new();
+
+        for unit in project.manifest.unit_tests.values() {
+            let (location, subject) = (project.unit_location(unit), unit_subject(unit));
+            let example = match project
+                .tested_model(unit)
+                .and_then(|model| refused.get(&model))
+            {
+                Some(reason) => Err(ImportRejection::new(&location, reason)),
+                None => self.example(unit),
+            };
+
+            match example {
+                Ok((model, example)) => {
+                    examples.entry(model).or_default().push((unit, example));
+                    let reason = "the rows of an example must satisfy the rules of their \
+                         contracts, and get values for required columns";
+                    self.findings
+                        .add(FindingEffect::Changed, &location, &subject, reason);
+                }
+                Err(rejection) => self.findings.reject(&subject, &rejection),
+            }
+        }
+        examples
+    }
+
+    fn finish(self, mut files: GeneratedFiles, examples: &ExamplesByModel<'_>) -> DbtImport {
+        let mut imported = Vec::new();
+        for (index, resource, built) in self.all() {
+            if !self.rejected.contains_key(&index) {
+                let units = examples.get(&index).into_iter().flatten();
+                imported.extend(self.imported(resource, built, units.map(|(unit, _)| *unit)));
+            }
+            if let Some(csv) = &built.csv {
+                files.insert(format!("data/{}.csv", resource.id), csv.clone());
+            }
+        }
+
+        files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
+        DbtImport {
+            dialect: self.project.dialect,
+            imported,
+            causes: self.causes(),
+            findings: self.findings.0.into_iter().collect(),
+            files,
         }
     }
 
-    // Each iteration leaves something out, or ends the loop.
-    let mut files = loop {
-        let (files, mut rejected) = builder.files(&examples);
-        if rejected.is_empty() {
-            rejected = builder.check(&files)?;
-        }
-        if rejected.is_empty() {
-            break files;
-        }
-        for (index, reason) in rejected {
-            builder.drop_resource(index, &reason, &mut examples);
-        }
-    };
-
-    let mut imported = Vec::new();
-    for (index, resource, built) in builder.all() {
-        let path = if resource.kind == DbtResourceKind::Source {
-            contract_path(resource)
-        } else {
-            feature_path(resource)
+    /// A resource, its unit tests, and the tests that have become its rules.
+    fn imported<'u>(
+        &self,
+        resource: &DbtResource,
+        built: &BuiltResource,
+        units: impl Iterator<Item = &'u UnitTest>,
+    ) -> Vec<ImportedResource> {
+        let item = |kind, name: &str, path| ImportedResource {
+            kind,
+            name: name.to_owned(),
+            path,
+            dataset: None,
+            warehouse_table: None,
         };
-        let units = examples.get(&index).into_iter().flatten();
-        imported.push(ImportedResource {
-            kind: resource.kind,
-            name: resource.name.clone(),
-            path: path.clone(),
-        });
-        imported.extend(units.map(|(unit, _)| ImportedResource {
-            kind: DbtResourceKind::UnitTest,
-            name: unit_name(unit),
-            path: path.clone(),
-        }));
-        let rules = built
+
+        let (kind, name) = (resource.kind, &resource.name);
+        let mut items = vec![match kind {
+            DbtResourceKind::Source => item(kind, name, contract_path(resource)),
+            DbtResourceKind::Test => item(kind, name, feature_path(resource)),
+            _ => ImportedResource {
+                dataset: Some(resource.id.clone()),
+                warehouse_table: self.project.warehouse_table(resource),
+                ..item(kind, name, feature_path(resource))
+            },
+        }];
+
+        for unit in units {
+            items.push(item(
+                DbtResourceKind::UnitTest,
+                &unit.name,
+                feature_path(resource),
+            ));
+        }
+        for test in built
             .rules
             .iter()
-            .filter_map(|test| project.resources.get(*test));
-        imported.extend(rules.map(|test| ImportedResource {
-            kind: DbtResourceKind::Test,
-            name: test.name.clone(),
-            path: contract_path(resource),
-        }));
-        files.extend(
-            built
-                .csv
-                .clone()
-                .map(|csv| (format!("data/{}.csv", resource.id), csv)),
-        );
+            .filter_map(|test| self.project.resources.get(*test))
+        {
+            items.push(item(test.kind, &test.name, contract_path(resource)));
+        }
+        items
     }
 
-    for (unit, _) in examples.values().flatten() {
-        let reason = "the rows of an example must satisfy the rules of their contracts, and get \
-             values for required columns";
-        builder.findings.add(
-            FindingEffect::Changed,
-            &unit.location(),
-            &unit_subject(unit),
-            reason,
-        );
+    /// Groups the rejected resources by their reason, and counts the models that each blocks.
+    fn causes(&self) -> Vec<BlockingCause> {
+        let resources = &self.project.resources;
+        let mut readers = BTreeMap::<usize, Vec<usize>>::new();
+        for (reader, resource) in resources.iter().enumerate() {
+            for (upstream, _) in self.project.dependencies(&resource.node) {
+                readers.entry(upstream).or_default().push(reader);
+            }
+        }
+
+        let mut by_reason = BTreeMap::<&str, Vec<usize>>::new();
+        for (index, rejection) in self.rejected.iter().filter(|(_, it)| !it.is_inherited) {
+            by_reason.entry(&rejection.reason).or_default().push(*index);
+        }
+
+        let mut causes = Vec::new();
+        for (reason, origins) in by_reason {
+            let mut blocked = BTreeSet::from_iter(origins.iter().copied());
+            let mut open = origins.clone();
+            while let Some(next) = open.pop() {
+                let downstream = readers.get(&next).into_iter().flatten();
+                open.extend(downstream.filter(|reader| blocked.insert(**reader)));
+            }
+
+            let blocked = blocked.iter().filter_map(|index| resources.get(*index));
+            let origins = origins.iter().filter_map(|index| resources.get(*index));
+            causes.push(BlockingCause {
+                reason: one_line(reason),
+                resources: origins.map(|resource| resource.name.clone()).collect(),
+                blocked_models: blocked
+                    .filter(|it| it.kind == DbtResourceKind::Model)
+                    .count(),
+            });
+        }
+
+        causes.retain(|cause| cause.blocked_models > 0);
+        causes.sort_by_key(|cause| Reverse(cause.blocked_models));
+        causes
     }
 
-    files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
-    Ok(DbtImport {
-        dialect: project.dialect,
-        imported,
-        findings: builder.findings.0.into_iter().collect(),
-        files,
-    })
-}
-
-impl ResourceBuilder<'_> {
     fn all(&self) -> impl Iterator<Item = (usize, &DbtResource, &BuiltResource)> {
         self.built
             .iter()
@@ -163,20 +256,12 @@ impl ResourceBuilder<'_> {
 
     /// The first error of each resource.
     fn check(&self, files: &GeneratedFiles) -> Result<BTreeMap<usize, String>, ImportError> {
-        let failed = |reason: String| {
-            ImportError::unreadable(
-                FORMAT,
-                format!("the workspace would be invalid: {reason}"),
-                None,
-            )
-        };
-
         let tree = Arc::new(MemoryTree::new(files.clone()));
-        let mut workspace =
-            Workspace::with_tree(tree, None).map_err(|error| failed(error.to_string()))?;
+        let mut workspace = Workspace::with_tree(tree, None)
+            .map_err(|error| invalid_workspace(&error.to_string()))?;
         let report = workspace
             .check(|| DataFusionEngine::shared().clone())
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| invalid_workspace(&error.to_string()))?;
 
         let paths = self.all().flat_map(|(index, resource, _)| {
             [
@@ -194,7 +279,7 @@ impl ResourceBuilder<'_> {
         {
             let owner = owners
                 .get(&*error.span.path)
-                .ok_or_else(|| failed(error.message.clone()))?;
+                .ok_or_else(|| invalid_workspace(&error.message))?;
             rejected.entry(*owner).or_insert_with(|| {
                 format!(
                     "the compiler rejects it: {} ({})",
@@ -206,51 +291,6 @@ impl ResourceBuilder<'_> {
         Ok(rejected)
     }
 
-    /// Drops the examples of a resource. If it has none, drops the resource and everything
-    /// downstream of it.
-    fn drop_resource(&mut self, index: usize, reason: &str, examples: &mut ExamplesByModel<'_>) {
-        let had_examples = examples.contains_key(&index);
-        let mut open = vec![(index, reason.to_owned())];
-        while let Some((index, reason)) = open.pop() {
-            for (unit, _) in examples.remove(&index).unwrap_or_default() {
-                self.findings.reject(
-                    &unit_subject(unit),
-                    &ImportRejection::new(&unit.location(), &reason),
-                );
-            }
-
-            let Some(resource) = self.project.resources.get(index).filter(|_| !had_examples) else {
-                return;
-            };
-            let Some(built) = self.built.remove(&index) else {
-                continue;
-            };
-
-            self.findings.reject(
-                &resource.subject(),
-                &ImportRejection::new(&resource.location, reason),
-            );
-            let reason = format!("it needs the {}, which is not imported", resource.subject());
-            for test in built
-                .rules
-                .iter()
-                .filter_map(|test| self.project.resources.get(*test))
-            {
-                self.findings.reject(
-                    &test.subject(),
-                    &ImportRejection::new(&test.location, &reason),
-                );
-            }
-
-            open.extend(
-                self.built
-                    .iter()
-                    .filter(|(_, other)| other.inputs.contains_key(&index))
-                    .map(|(other, _)| (*other, reason.clone())),
-            );
-        }
-    }
-
     fn manifest(&self) -> String {
         let name = Some(slug(&crate::names::ascii_name(&self.project.name)))
             .filter(|name| !name.is_empty());
@@ -259,21 +299,23 @@ impl ResourceBuilder<'_> {
             name.as_deref().unwrap_or("imported")
         );
 
-        if self
-            .built
-            .values()
-            .filter_map(|built| built.location.as_deref())
-            .any(|location| location.contains(", connection="))
-        {
-            let is_snowflake = self.project.dialect == DbtDialect::Snowflake;
-            let url = if is_snowflake {
-                "snowflake://user@account/database"
-            } else {
-                "postgres://user@localhost/database"
-            };
+        if let Some(url) = self.project.connection_url() {
             manifest += &format!(
-                "\n[env.dev.connections.{CONNECTION}]\nurl = \"{url}\" # enter the address of your warehouse\n"
+                "\n[env.dev.connections.{CONNECTION}]\nurl = \"{url}\" # the address of dbt's warehouse\n"
             );
+        }
+
+        // Only an environment can name files outside the workspace.
+        let inputs = self.built.values().flat_map(|reader| &reader.inputs);
+        let files: BTreeMap<String, &String> = inputs
+            .filter_map(|(index, view)| {
+                let built = self.built.get(index)?;
+                Some((built.source_name(view), built.external_file.as_ref()?))
+            })
+            .collect();
+        for (view, file) in files {
+            let path = serde_json::Value::from(file.as_str());
+            manifest += &format!("\n[env.dev.sources.{view}]\npath = {path}\n");
         }
 
         manifest

@@ -16,6 +16,8 @@ codes! {
     ENDLESS_TYPE = "E1005", "endless-type", Error;
     /// A name or text that the syntax of contract files cannot express.
     UNWRITABLE = "E1006", "unwritable", Error;
+    /// A dbt manifest that is missing, invalid, not compiled, or of an unknown version or adapter.
+    DBT_MANIFEST = "E1007", "dbt-manifest", Error;
 }
 
 /// An invalid part of a document; `message` names the part.

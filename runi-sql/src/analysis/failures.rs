@@ -31,7 +31,7 @@ const VALIDATES_LATER_ARGUMENTS: &[&str] = &[
 ///
 /// Results that are too large do not count, because they need megabytes in one cell. Extreme dates
 /// and timestamps saturate; see [`time_limits`](crate::functions::time_limits).
-pub(super) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
+pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::ScalarFunction(function) => call_can_fail(function, schema),
         Expr::HigherOrderFunction(_) => true,

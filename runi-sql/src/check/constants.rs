@@ -5,14 +5,15 @@ use super::display::display;
 use super::trial::default_value;
 use crate::execution::evaluate::evaluation_message;
 use crate::functions::checked::check_arithmetic;
+use crate::functions::result_sizes::measure;
 use crate::messages::not_allowed;
 use crate::parser::text::SqlText;
 use arrow::array::RecordBatch;
 use arrow::datatypes::Schema;
 use arrow::record_batch::RecordBatchOptions;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
@@ -38,6 +39,9 @@ const WITH_OPTIONS: [&str; 12] = [
     "to_char",
 ];
 
+/// The most bytes that all constant parts of one expression may have together.
+const CONSTANT_BUDGET: usize = 64 << 20;
+
 /// Adds an error for each largest part that is constant and cannot be computed, and for each
 /// invalid option of a function. The types must already be coerced.
 pub(crate) fn find_failing_constants(
@@ -47,6 +51,15 @@ pub(crate) fn find_failing_constants(
     options: &Arc<ConfigOptions>,
     errors: &mut Vec<SqlError>,
 ) {
+    if exceeds_budget(expr, options) {
+        let message = format!(
+            "the constants of this expression are larger than {} MiB in total",
+            CONSTANT_BUDGET >> 20
+        );
+        errors.push(not_allowed(message, None, "use smaller values"));
+        return;
+    }
+
     let mut constants = Vec::new();
     if find_constants(expr, &mut constants) {
         constants = vec![expr];
@@ -100,6 +113,37 @@ pub(crate) fn find_failing_constants(
         }
         Ok(TreeNodeRecursion::Continue)
     });
+}
+
+/// Computes the constant parts one by one, and stops once they are too large. Each has a size limit,
+/// but a function would compute all of its arguments before it checks theirs.
+fn exceeds_budget(expr: &Expr, options: &Arc<ConfigOptions>) -> bool {
+    let is_sized =
+        |part: &Expr| matches!(part, Expr::ScalarFunction(it) if measure(it.name()).is_some());
+    if !expr.exists(|part| Ok(is_sized(part))).unwrap_or(false) {
+        return false;
+    }
+
+    let mut bytes = 0;
+    let folded = expr.clone().transform_up(|part| {
+        let mut is_constant = can_be_constant(&part) && !matches!(part, Expr::Literal(..));
+        part.apply_children(|child| {
+            is_constant &= matches!(child, Expr::Literal(..));
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+
+        let Some(Ok(value)) = is_constant.then(|| compute(&part, options)) else {
+            return Ok(Transformed::no(part));
+        };
+        bytes += value.size();
+        let next = if bytes > CONSTANT_BUDGET {
+            TreeNodeRecursion::Stop
+        } else {
+            TreeNodeRecursion::Continue
+        };
+        Ok(Transformed::new(Expr::Literal(value, None), true, next))
+    });
+    folded.is_ok() && bytes > CONSTANT_BUDGET
 }
 
 /// Replaces the arguments of a function that are not constant. `None` if the function has no
@@ -191,7 +235,7 @@ fn is_literal(expr: &Expr) -> bool {
     }
 }
 
-fn compute(constant: &Expr, options: &Arc<ConfigOptions>) -> Result<()> {
+fn compute(constant: &Expr, options: &Arc<ConfigOptions>) -> Result<ScalarValue> {
     let schema = DFSchema::empty();
     let constant = check_arithmetic(constant.clone(), &schema)?.data;
     let mut props = ExecutionProps::new();
@@ -205,5 +249,5 @@ fn compute(constant: &Expr, options: &Arc<ConfigOptions>) -> Result<()> {
         &PhysicalPlanningContext::default(),
     )?
     .evaluate(&row)
-    .map(drop)
+    .and_then(|value| ScalarValue::try_from_array(&value.into_array(1)?, 0))
 }

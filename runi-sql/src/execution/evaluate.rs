@@ -33,6 +33,8 @@ use runi_io::types::canonical_layout;
 use runi_plugin::{PluginError, PluginFailure};
 use std::sync::Arc;
 
+pub(super) const DIVISION_BY_ZERO: &str = "division by zero";
+
 /// The start of the run. `now()` and similar functions always return this time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RunClock(pub DateTime<Utc>);
@@ -286,7 +288,7 @@ pub(crate) fn plugin_error(error: &DataFusionError) -> Option<&PluginError> {
 pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
     match error.find_root() {
         DataFusionError::ArrowError(error, _) => match error.as_ref() {
-            ArrowError::DivideByZero => "division by zero".to_owned(),
+            ArrowError::DivideByZero => DIVISION_BY_ZERO.to_owned(),
             ArrowError::ArithmeticOverflow(_) => "arithmetic overflow".to_owned(),
             ArrowError::CastError(message) => match cast_target(message) {
                 Some(target) => format!("a value cannot be cast to {}", clean(target)),
@@ -337,7 +339,7 @@ fn function_message(message: &str) -> String {
             .any(|word| message.to_lowercase().contains(word))
     };
     if contains(&["divide by zero", "division by zero"]) {
-        "division by zero".to_owned()
+        DIVISION_BY_ZERO.to_owned()
     } else if contains(&["returned more than one row"]) {
         "a subquery returned more than one row, where only one is allowed; use an aggregate such \
          as `max(…)`, or a join"

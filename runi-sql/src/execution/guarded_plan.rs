@@ -6,6 +6,7 @@
 
 use super::distributed::project_join_keys;
 use super::join_order::{OrderedPlan, reorder_joins};
+use super::located::locate_failures;
 use super::recursion::RecursionPlanner;
 use crate::functions::floats::{equate_zeros, equate_zeros_in_keys};
 use crate::parser::nesting::with_stack;
@@ -77,6 +78,8 @@ fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = rewrite_expressions(equate_zeros_in_keys(plan)?, |expr, schema| {
         equate_zeros(expr, schema)?.transform_data(|expr| guard_conditions(expr, schema))
     })?;
+
+    let plan = locate_failures(plan)?;
 
     // The optimizer and the guards change which columns can be null, also for the plans above.
     recompute_schemas(plan)

@@ -4,6 +4,7 @@ use super::distributed;
 use super::evaluate::{EvaluationContext, RunClock, evaluation_message, plugin_error};
 use super::guarded_plan::GuardingPlanner;
 use super::joins::physical_rules;
+use super::located::failure_site;
 use super::pool::{PartitionBudget, RunPool};
 use super::recursion::plan_recursions;
 use super::spills::SealedSpills;
@@ -318,6 +319,7 @@ impl QuerySession {
             _ => QueryError::Query {
                 stage,
                 message: evaluation_message(error),
+                site: failure_site(error).map(Box::new),
             },
         }
     }

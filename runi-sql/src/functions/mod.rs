@@ -16,7 +16,7 @@ pub(crate) mod nested_text;
 mod patterns;
 pub(crate) mod reference;
 pub(crate) mod registry;
-mod result_sizes;
+pub(crate) mod result_sizes;
 mod rounding_casts;
 mod shared;
 pub(crate) mod size_limits;

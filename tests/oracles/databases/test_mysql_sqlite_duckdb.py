@@ -667,10 +667,8 @@ def test_untrusted_files(workspace, tmp_path):
     workspace.sql(
         "duckdb", f"create view orders as select * from read_csv('{tmp_path}/in.csv')"
     )
-    for system in ("sqlite", "duckdb"):
-        workspace.fails(
-            "does not run the code", "run", f"read-{system}", exit=4, HOME=str(tmp_path)
-        )
+    for system, error in (("sqlite", "does not run the code"), ("duckdb", "disabled")):
+        workspace.fails(error, "run", f"read-{system}", exit=4, HOME=str(tmp_path))
 
     workspace.sql(
         "duckdb",
@@ -690,7 +688,7 @@ def test_untrusted_files(workspace, tmp_path):
         ),
     )
     workspace.fails("has a trigger", "run", "sqlite")
-    workspace.fails("does not run the code", "run", "duckdb")
+    workspace.fails("view", "run", "duckdb")
 
     workspace.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
     workspace.fails("control character", "contract", "gen", "shop.duckdb", exit=4)

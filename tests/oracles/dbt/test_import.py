@@ -1,7 +1,9 @@
 """dbt builds a project in DuckDB, and Runi runs its import. All tables must match."""
 
+import gc
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections import Counter
@@ -10,6 +12,7 @@ from pathlib import Path
 
 import duckdb
 import pyarrow.parquet
+from dbt.adapters.duckdb import DuckDBConnectionManager
 from dbt.cli.main import dbtRunner
 
 from support.workspace import (
@@ -33,11 +36,25 @@ def rows(table, columns):
     )
 
 
+def build(directory, monkeypatch, *documentation):
+    """Builds and compiles the project in `directory`, which becomes the current one."""
+    monkeypatch.chdir(directory)
+    # dbt does not know that sources need the seeds.
+    for command in (["seed"], ["build", "--exclude-resource-type", "unit_test"], ["docs", "generate", *documentation]):
+        result = dbtRunner().invoke(
+            [*command, "--quiet", "--no-send-anonymous-usage-stats", "--profiles-dir", "."]
+        )
+        assert result.success, result.exception or command
+    # dbt keeps the file locked.
+    DuckDBConnectionManager.close_all_connections()
+    gc.collect()
+
+
 def test_imported_project_builds_the_same_tables(runi, monkeypatch, tmp_path):
     # Another project's profile must name a DuckDB file inside its directory.
     project = REPOSITORY / os.environ.get("RUNI_DBT_PROJECT", "fixtures/dbt")
     shutil.copytree(project, tmp_path / "project")
-    monkeypatch.chdir(tmp_path / "project")
+    build(tmp_path / "project", monkeypatch)
     imported = subprocess.run(
         [runi, "import", "dbt", ".", "--out", "../runi", "--format", "json"],
         capture_output=True,
@@ -51,23 +68,8 @@ def test_imported_project_builds_the_same_tables(runi, monkeypatch, tmp_path):
     ]
 
     workspace = Workspace(runi, tmp_path / "runi", {})
-    running = workspace.start("run")
-    # dbt does not know that sources need the seeds.
-    for command in (
-        ["seed"],
-        ["build", "--resource-type", "model", "--resource-type", "snapshot"],
-    ):
-        result = dbtRunner().invoke(
-            [
-                *command,
-                "--quiet",
-                "--no-send-anonymous-usage-stats",
-                "--profiles-dir",
-                ".",
-            ]
-        )
-        assert result.success, result.exception or command
-    workspace.finish(running)
+    workspace.run("run")
+    workspace.run("fmt", "--check")
     workspace.run("test")
 
     warehouse = duckdb.connect(str(next(Path().glob("*.duckdb"))))
@@ -118,3 +120,38 @@ def test_imported_project_builds_the_same_tables(runi, monkeypatch, tmp_path):
                 f"{name}: only Runi has {list(ours - theirs)[:2]}, and only dbt {list(theirs - ours)[:2]}"
             )
     assert not problems
+
+
+def test_a_python_model_becomes_a_source_and_tables_are_compared(runi, monkeypatch, tmp_path):
+    files = {
+        "dbt_project.yml": "name: p\nprofile: p\n",
+        "profiles.yml": "p:\n  target: dev\n  outputs:\n    dev: {type: duckdb, path: wh.duckdb}\n",
+        "seeds/items.csv": "ID,Price\n1,2.5\n2,4\n",
+        "models/snake.py": "def model(dbt, session):\n    return dbt.ref('items')\n",
+        "models/halves.sql": "select id, price / 2 as half from {{ ref('snake') }}",
+        "models/tests.yml": "models:\n- {name: halves, columns: [{name: id, data_tests: [unique]}]}\n",
+    }
+    workspace = Workspace(runi, tmp_path, {})
+    workspace.write_all({f"p/{path}": text for path, text in files.items()})
+    build(tmp_path / "p", monkeypatch, "--no-compile")
+
+    def compare():
+        command = [runi, "import", "dbt", ".", "--out", "../w", "--compare", "--format", "json"]
+        report = json.loads(subprocess.run(command, capture_output=True).stdout)
+        assert [cause["blocked_models"] for cause in report["causes"]] == [2]
+        assert not report["comparison"]["uncompared"]
+        return {
+            table["name"]: (table["rows_before"], table["added_rows"], table["changed_rows"])
+            for table in report["comparison"]["datasets"]
+        }
+
+    # `halves` is a view.
+    assert compare() == {"items": (2, 0, 0), "halves": (2, 0, 0)}
+    assert not (tmp_path / "w/out").exists()
+
+    # A row that violates a test is still compared.
+    feature = tmp_path / "w/features/halves.dsl"
+    query = "select id, price as half from snake union all select 1, 0"
+    feature.write_text(re.sub(r"select id.*from snake", query, feature.read_text()))
+    items, halves = (compare()[name] for name in ("items", "halves"))
+    assert items == (2, 0, 0) and halves == (2, 1, 2)

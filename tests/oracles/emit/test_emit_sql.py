@@ -352,7 +352,11 @@ def test_queries(runi, pytestconfig, tmp_path, dialect):
     known = write_queries(runi, tmp_path, pytestconfig.option.soak)
     answers = [from_text(case.expected("runi")) for case in known]
 
-    answered = sum(not isinstance(answer, Failure) for answer in answers)
+    # Most everyday cases call functions that only Runi's engine has.
+    answered = sum(
+        not isinstance(answer, Failure) and not case.name.startswith("everyday")
+        for case, answer in zip(known, answers)
+    )
 
     database = Database(dialect, runi, tmp_path)
     head, *scenarios = re.split(

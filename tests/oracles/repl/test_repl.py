@@ -151,7 +151,7 @@ def test_interactive_session(runi, tmp_path):
 
     terminal.enter("filter email = 'secret5@b.co' | select x = item || '!'", "item5!")
     terminal.type(
-        "select sum(a.id + b.id + c.id + d.id) as n from orders a, orders b, orders c, orders d\r"
+        "select sum(a.id + b.id + c.id + d.id) as n from orders a, orders b, orders c, orders d;\r"
     )
     # Ctrl-C drops the output that was not read yet. The terminal turns it into a signal as soon as the editor has let go of it.
     terminal.shows("orders c, orders d")
@@ -165,7 +165,7 @@ def test_interactive_session(runi, tmp_path):
     terminal.shows("the query was stopped")
     terminal.prompt()
     terminal.enter("filter emial = 'secret6@b.co'", "E0102")
-    terminal.enter("select x || '?' as y from _ # secret7", "item5!?")
+    terminal.enter("select x || '?' as y from _; # secret7", "item5!?")
     terminal.leave()
 
     history = tmp_path / "state/runi/repl/history"

@@ -47,7 +47,12 @@ pub(super) fn exec(
         diff,
         version_before,
         ..
-    } = comparison::compare(&request, &comparison::ComparisonOptions::default(), global)?;
+    } = comparison::compare(
+        &request,
+        &comparison::ComparisonOptions::default(),
+        global,
+        shell,
+    )?;
 
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;

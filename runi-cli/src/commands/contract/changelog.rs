@@ -47,7 +47,7 @@ pub(super) fn exec(
         ..comparison::ComparisonOptions::default()
     };
     let WorkspaceComparison { diff, .. } =
-        comparison::compare(&DiffRequest::Range(range.clone()), &options, global)?;
+        comparison::compare(&DiffRequest::Range(range.clone()), &options, global, shell)?;
 
     let date = args
         .release

@@ -12,7 +12,7 @@ use clap::Args;
 use origin::ReplDataSource;
 use runi_engine::EngineError;
 use runi_model::interval::Interval;
-use runi_repl::{ReplOutput, ReplSession, ReplyNote, is_complete, render};
+use runi_repl::{ReplOutput, ReplSession, ReplyNote, continues_with, is_complete, render};
 use signal_hook::consts::SIGINT;
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -123,10 +123,15 @@ impl<'a> LineRunner<'a> {
 
         let mut text = String::new();
         for line in lines {
-            text.push_str(&line.map_err(CommandError::io("read", "the standard input"))?);
-            if !is_complete(&text) {
+            let line = line.map_err(CommandError::io("read", "the standard input"))?;
+            if !text.is_empty() && continues_with(&text, &line) {
                 text.push('\n');
             } else if !run(&std::mem::take(&mut text))? {
+                return Ok(Exit::Ok);
+            }
+
+            text.push_str(&line);
+            if is_complete(&text) && !run(&std::mem::take(&mut text))? {
                 return Ok(Exit::Ok);
             }
         }

@@ -21,6 +21,9 @@ use std::sync::Arc;
 /// first prompt.
 const SAMPLE: u64 = 100_000;
 
+/// The only table without a workspace and without files. A query always needs a source.
+const ONE_ROW_FILE: &str = "dual.csv";
+
 #[derive(Debug, Clone)]
 pub(super) struct ReplDataSource {
     /// The paths of its data are absolute.
@@ -37,9 +40,16 @@ impl ReplDataSource {
         scratch: &Path,
     ) -> Result<Self, CommandError> {
         let mut args = args.clone();
-        if args.data.is_empty() {
-            workspace::root(global)
-                .map_err(|error| error.hint("or name a file, as in `runi repl trades.csv`"))?;
+        let has_no_tables = args.data.is_empty()
+            && args.select.is_empty()
+            && global.directory().is_dir()
+            && workspace::root(global).is_err();
+        if has_no_tables {
+            let path = scratch.join(ONE_ROW_FILE);
+            std::fs::write(&path, "dummy\nX\n").map_err(CommandError::io("write", &path))?;
+            args.data.push(path);
+        } else if args.data.is_empty() {
+            workspace::root(global)?;
         }
 
         for path in args
@@ -77,6 +87,10 @@ impl ReplDataSource {
         is_interactive: bool,
         shell: &Shell,
     ) -> Result<ReplSession, CommandError> {
+        if is_interactive && self.args.data == [self.scratch.join(ONE_ROW_FILE)] {
+            shell.note("there is no workspace here; `runi repl FILE…` opens data files");
+        }
+
         let catalog = if self.args.data.is_empty() {
             self.workspace_catalog(shell)?
         } else {

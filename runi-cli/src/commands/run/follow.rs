@@ -91,6 +91,7 @@ pub(crate) fn exec(
     options: &RunOptions,
     is_json: bool,
     exports: &mut TelemetryExporter<'_>,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (sender, batches) = std::sync::mpsc::sync_channel(1);
@@ -120,7 +121,7 @@ pub(crate) fn exec(
         for (outcome, wait) in batches {
             exports.batch(&outcome.record);
             print_batch(&outcome, is_json, shell);
-            print_errors(&outcome, shell);
+            print_errors(&outcome, global, shell);
             if let Some(wait) = wait {
                 print_retry(&outcome.record.slug, wait, shell);
             }

@@ -1,5 +1,6 @@
 //! `runi run`: runs the scenarios that are not fresh, and prints the outcome of each.
 
+mod failure;
 mod follow;
 mod preview;
 mod reporter;
@@ -255,7 +256,7 @@ pub(super) fn exec(
     }
     let mut exports = TelemetryExporter::new(&workspace, &root, pipelines, shell);
     if args.follow {
-        return follow::exec(pipelines, &options, is_json, &mut exports, shell);
+        return follow::exec(pipelines, &options, is_json, &mut exports, global, shell);
     }
 
     let executors = Executors::start(&args.distribution, &workspace, &options, global, shell)?;
@@ -374,7 +375,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Forces an exit [`SHUTDOWN_TIMEOUT`] after an interrupt, since blocking network requests do not
 /// observe signals.
-pub(super) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
+pub(crate) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
     // Without the thread, a second signal still ends the process.
     let _ = std::thread::Builder::new()
         .name("overdue".to_owned())
@@ -408,12 +409,14 @@ pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) 
     if !is_json {
         shell.print(&to_text(&outcome.record));
     }
-    print_errors(outcome, shell);
-}
-
-fn print_errors(outcome: &RunOutcome, shell: &Shell) {
     for error in outcome.log_error.iter().chain(&outcome.error) {
         shell.error(&error.into());
+    }
+}
+
+fn print_errors(outcome: &RunOutcome, global: &GlobalArgs, shell: &Shell) {
+    for error in outcome.log_error.iter().chain(&outcome.error) {
+        failure::print_error(error, global, shell);
     }
 }
 

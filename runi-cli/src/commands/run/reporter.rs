@@ -121,7 +121,7 @@ impl<'a> RunReporter<'a> {
         if self.global.quiet {
             print_failed_checks(record, self.shell);
         }
-        print_errors(outcome, self.shell);
+        print_errors(outcome, self.global, self.shell);
         if let Some(wait) = retry_in {
             super::print_retry(&pipeline.slug, wait, self.shell);
         }

@@ -7,6 +7,8 @@ mod mutants;
 mod properties;
 mod update;
 
+pub(super) use properties::DEFAULT_PROPERTIES;
+
 pub(super) use formats::counts;
 
 use crate::artifact;

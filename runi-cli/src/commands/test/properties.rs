@@ -13,6 +13,8 @@ use runi_test::properties::{ExampleProposals, PropertySettings};
 use runi_test::runs::RepeatPolicy;
 use runi_test::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 
+pub(crate) const DEFAULT_PROPERTIES: PropertySettings = PropertySettings { rows: 100, seed: 0 };
+
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct PropertyArgs {
     /// Also run property tests on synthetic rows
@@ -54,8 +56,8 @@ impl PropertyArgs {
 
     fn settings(self) -> PropertySettings {
         PropertySettings {
-            rows: self.rows.unwrap_or(100),
-            seed: self.seed.unwrap_or(0),
+            rows: self.rows.unwrap_or(DEFAULT_PROPERTIES.rows),
+            seed: self.seed.unwrap_or(DEFAULT_PROPERTIES.seed),
         }
     }
 

@@ -1,7 +1,10 @@
 //! Renders a comparison for the terminal.
 
+mod data;
 mod excerpts;
 mod short;
+
+pub(crate) use data::{data_summary, dataset_text};
 
 use crate::render::text::plural;
 use runi_diff::render::{DecisionCounts, headline};
@@ -10,11 +13,12 @@ use runi_diff::{FindingDecision, SideInfo, WorkspaceDiff};
 /// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts
 /// of both versions.
 pub(crate) fn to_text(diff: &WorkspaceDiff, color: bool, all: bool) -> String {
-    if all {
+    let findings = if all {
         excerpts::to_text(diff, color)
     } else {
         short::to_text(diff)
-    }
+    };
+    findings + &diff.data.as_ref().map(data::to_text).unwrap_or_default()
 }
 
 fn mark(decision: &FindingDecision) -> &'static str {
@@ -51,6 +55,7 @@ pub(crate) fn summary(diff: &WorkspaceDiff) -> String {
             plural(counts.uncompared as u64, "file")
         ));
     }
+    parts.extend(diff.data.as_ref().map(data_summary));
     let changes = if parts.is_empty() {
         headline(diff).text
     } else {

@@ -222,6 +222,7 @@ pub(super) async fn start_runs(
         .get(&cluster.barn)?
         .ok_or_else(|| not_deployed(&workspace, &environment))?;
 
+    let scenarios: Vec<String> = scenarios.iter().map(|name| slug_selector(name)).collect();
     let chosen = select_scenarios(cluster, &caller, &deployment, &scenarios)?;
     let herds: BTreeSet<HerdId> = chosen
         .iter()
@@ -592,6 +593,12 @@ pub(super) async fn read_log(
         },
     );
     Ok(Response::new(parts.boxed()))
+}
+
+/// Converts the name in `NAME` or `NAME+` to a slug, as `runi run` does.
+fn slug_selector(selector: &str) -> String {
+    let downstream = if selector.ends_with('+') { "+" } else { "" };
+    runi_model::name::slug(selector) + downstream
 }
 
 /// Resolves selectors to scenario names. `NAME+` includes everything downstream, and an empty list

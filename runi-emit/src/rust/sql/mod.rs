@@ -213,6 +213,14 @@ impl DataFusionScope<'_> {
             return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`")));
         }
 
+        // DataFusion would not read a time without seconds.
+        let sql = match to {
+            DataType::Timestamp { .. } if from.is_textual() => {
+                format!(r"regexp_replace({sql}, '^(.{{13}}:..)$', '${{1}}:00')")
+            }
+            _ => sql,
+        };
+
         let converted = format!("{prefix}{}", typed(&sql, to)?);
         if to.is_textual() && matches!(from, DataType::Timestamp { .. } | DataType::Time) {
             // DataFusion writes ISO 8601.

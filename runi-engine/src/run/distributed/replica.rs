@@ -11,6 +11,7 @@ use crate::run::context::RunContext;
 use crate::run::execution::{Execution, ExecutionSettings, OutputSenders, TreeInput};
 use crate::run::keys_first::keys_only;
 use crate::run::query::{QueryPlan, with_batch_size};
+use crate::run::redact;
 use crate::run::{InputProgress, OpenedPipeline, StepSlice, demand, query_session};
 use datafusion::common::DataFusionError;
 use runi_ballista::{HostedJob, HostedRun, RunHost, TaskFailure, TaskPlan, ipc};
@@ -324,6 +325,7 @@ impl Replica {
     }
 
     pub(super) fn failure(&self, error: EngineError) -> FailureReport {
+        let error = redact::locate(error, &self.execution.pipeline);
         FailureReport::new(error, &self.execution.context.privacy)
     }
 

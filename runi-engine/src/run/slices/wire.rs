@@ -111,7 +111,10 @@ pub(super) enum RemoteStepError {
 impl RemoteStepError {
     pub(super) fn new(error: EngineError) -> Self {
         match error {
-            EngineError::Sql(QueryError::Query { message, .. }) => Self::Query(message),
+            EngineError::Sql(QueryError::Query { message, site, .. }) => {
+                let site = site.map(|site| site.to_string()).unwrap_or_default();
+                Self::Query(message + &site)
+            }
             EngineError::Sql(QueryError::OutOfMemory { details, .. }) => Self::OutOfMemory(details),
             EngineError::Storage(StorageError::Plugin { error, .. }) => Self::Plugin(error),
             EngineError::Storage(StorageError::System { context, message }) => {
@@ -132,7 +135,11 @@ impl RemoteStepError {
     pub(super) fn into_error(self, step: &str) -> EngineError {
         let stage = step.to_owned();
         match self {
-            Self::Query(message) => EngineError::Sql(QueryError::Query { stage, message }),
+            Self::Query(message) => EngineError::Sql(QueryError::Query {
+                stage,
+                message,
+                site: None,
+            }),
             Self::OutOfMemory(details) => {
                 EngineError::Sql(QueryError::OutOfMemory { stage, details })
             }

@@ -1,4 +1,4 @@
-//! Rewrites date and time functions, whose syntax differs between warehouses.
+//! Rewrites intervals, and the date and time functions of Snowflake and BigQuery.
 
 use super::TranslationNote;
 use super::expressions::{ExpressionRewriter, operand, text_of};
@@ -33,16 +33,12 @@ pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, Translati
     let number = text_of(amount).map_or_else(|| amount.to_string(), str::to_owned);
     Ok(match number.trim_matches(['(', ')']).parse::<i32>() {
         Ok(number) => format!("interval '{} {unit}'", i64::from(number) * factor),
-        Err(_) if factor == 1 => format!("cast({} || ' {unit}' as interval)", operand(amount)),
-        Err(_) => format!(
-            "cast(({} * {factor}) || ' {unit}' as interval)",
-            operand(amount)
-        ),
+        Err(_) if factor == 1 => format!("({} * interval '1 {unit}')", operand(amount)),
+        Err(_) => format!("({} * interval '{factor} {unit}')", operand(amount)),
     })
 }
 
 impl ExpressionRewriter<'_, '_> {
-    #[expect(clippy::too_many_lines, reason = "one match arm per function")]
     pub(super) fn date_function(
         &mut self,
         name: &str,
@@ -60,11 +56,7 @@ impl ExpressionRewriter<'_, '_> {
             ("current_timestamp" | "get_current_timestamp" | "getdate", _, []) => {
                 "now()".to_owned()
             }
-            ("today", _, []) => "current_date".to_owned(),
-            ("dbt_today", _, [zone]) => {
-                format!("cast(cast(now() at time zone {zone} as timestamp) as date)")
-            }
-            ("date" | "to_date", _, [value]) => self.cast(CastKind::Cast, value, "date")?,
+            ("to_date", _, [value]) => self.cast(CastKind::Cast, value, "date")?,
             ("date", _, [year, month, day]) => format!("make_date({year}, {month}, {day})"),
             ("datetime" | "timestamp", _, [value]) => self.cast(CastKind::Cast, value, name)?,
             (
@@ -73,11 +65,7 @@ impl ExpressionRewriter<'_, '_> {
                 _,
                 [value],
             ) => self.extract(name, value)?,
-            ("date_part" | "datepart", _, [part, value]) => {
-                self.extract(&part.to_string(), value)?
-            }
-            ("strftime", _, [value, pattern])
-            | ("format_date" | "format_timestamp" | "format_datetime", _, [pattern, value]) => {
+            ("format_date" | "format_timestamp" | "format_datetime", _, [pattern, value]) => {
                 let is_common = |code: &str| {
                     code.starts_with(['Y', 'y', 'm', 'd', 'H', 'M', 'S', 'b', 'B', 'a', 'A', 'j'])
                 };
@@ -135,23 +123,6 @@ impl ExpressionRewriter<'_, '_> {
                 "cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as \
                  date)"
             ),
-            ("dbt_spine", _, [part, start, end]) => {
-                let unit = unit(&part.to_string())?;
-                let step = interval(&super::expressions::raw("1".to_owned()), unit)?;
-                if self.dialect == DbtDialect::Snowflake
-                    && is_whole_days(unit)
-                    && self.type_of(start) == DataType::Date
-                {
-                    format!("unnest(range({start}, cast({end} as date), {step}))")
-                } else {
-                    // `range` returns nanoseconds.
-                    format!(
-                        "cast(unnest(range({}, {}, {step})) as timestamp)",
-                        self.as_timestamp(start),
-                        self.as_timestamp(end)
-                    )
-                }
-            }
             _ => return Ok(None),
         }))
     }
@@ -240,6 +211,7 @@ impl ExpressionRewriter<'_, '_> {
             ("dayofyear" | "doy", _) => "doy",
             ("isoweek", _) => "week",
             ("epoch", _) => "epoch",
+            (other, dialect) if dialect.shares_functions() => unit(other).unwrap_or(other),
             (other, _) => unit(other)?,
         };
 

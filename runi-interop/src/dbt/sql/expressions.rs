@@ -236,6 +236,7 @@ impl ExpressionRewriter<'_, '_> {
                     .find(|(alias, _)| *alias == name.value && !is_column);
                 return Ok(alias.map(|(_, expr)| operand(expr)));
             }
+            Expr::CompoundIdentifier(parts) => self.translator.unqualify(parts),
             Expr::Value(_) => {
                 return Ok(text_of(expr)
                     .filter(|text| text.contains(|c: char| c == '\'' || c.is_control()))
@@ -301,6 +302,7 @@ impl ExpressionRewriter<'_, '_> {
                     .first()
                     .map(|characters| format!("btrim({expr}, {characters})")));
             }
+            Expr::CompoundFieldAccess { .. } if self.dialect.shares_functions() => {}
             Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.note_unverified("["),
             Expr::AtTimeZone { .. } => self.note_unverified("at time zone"),
             Expr::RLike { .. } => self.note_unverified("rlike"),
@@ -465,12 +467,15 @@ impl ExpressionRewriter<'_, '_> {
         name: &str,
     ) -> Result<String, TranslationNote> {
         let name = name.to_lowercase();
-        let to = data_type(&name, self.dialect).ok_or_else(|| {
-            TranslationNote::new(&name, format!("the import does not know the type `{name}`"))
-        })?;
         let is_try_cast = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
         let cast = if is_try_cast { "try_cast" } else { "cast" };
         let mut value = bare(expr);
+
+        let to = data_type(&name, self.dialect).filter(|ty| !matches!(ty, DataType::List(_)));
+        let Some(to) = to else {
+            self.note_unverified(&name);
+            return Ok(format!("{cast}({value} as {name})"));
+        };
 
         match &to {
             DataType::Int64 => {
@@ -529,9 +534,7 @@ impl ExpressionRewriter<'_, '_> {
                 }
             }
             DataType::Timestamp { zone: Some(_), .. } => {
-                return Ok(format!(
-                    "arrow_{cast}({value}, 'Timestamp(Microsecond, Some(\"UTC\"))')"
-                ));
+                return Ok(format!("{cast}({value} as timestamptz)"));
             }
             _ => {}
         }

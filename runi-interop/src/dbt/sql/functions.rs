@@ -5,8 +5,8 @@ use super::expressions::{ExpressionRewriter, is_float, operand, raw, round_to_ev
 use crate::dbt::DbtDialect;
 use runi_model::types::DataType;
 use sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-    ObjectName, WindowType,
+    CastKind, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, Ident, ObjectName, WindowType,
 };
 
 /// The functions that mean the same in Runi and in each warehouse that has them, unless they are
@@ -17,6 +17,15 @@ const PORTABLE_FUNCTIONS: &str = "abs any_value avg bool_and bool_or btrim char_
      median min now nth_value ntile nullif nvl2 percent_rank rank repeat replace reverse right \
      round row_number rpad rtrim split_part sqrt starts_with stddev stddev_pop stddev_samp \
      string_agg strpos sum translate upper var_pop var_samp";
+
+/// The functions whose results in Runi can differ from those in DuckDB or PostgreSQL. All others are
+/// tested against these databases; see `docs/sql.md`.
+const DIVERGENT_FUNCTIONS: [&str; 4] = [
+    "generate_series",
+    "regexp_matches",
+    "to_hex",
+    "to_timestamp",
+];
 
 /// Other names of Runi's functions.
 const ALIASES: [(&str, &str); 13] = [
@@ -102,9 +111,11 @@ impl ExpressionRewriter<'_, '_> {
         if let Some(sql) = self.scalar(name, &args)? {
             return Ok(Some(sql));
         }
-        if !PORTABLE_FUNCTIONS.split(' ').any(|same| same == name)
-            || written == "listagg" && self.dialect == DbtDialect::Snowflake
-        {
+        let is_verified = match self.dialect.shares_functions() {
+            true => !DIVERGENT_FUNCTIONS.contains(&name),
+            false => PORTABLE_FUNCTIONS.split(' ').any(|same| same == name) && written != "listagg",
+        };
+        if !is_verified {
             self.note_unverified(&written);
         }
         function.name = ObjectName::from(vec![Ident::new(name)]);
@@ -194,14 +205,15 @@ impl ExpressionRewriter<'_, '_> {
             {
                 round_to_even(value)
             }
-            ("dbt_md5", [text]) => format!("md5({text})"),
             // BigQuery's `md5` returns bytes, whereas Runi's is already hex-encoded.
             ("to_hex", [hash])
                 if self.dialect == DbtDialect::BigQuery && hash.to_string().starts_with("md5(") =>
             {
                 hash.to_string()
             }
-            ("dbt_numbers", [last]) => format!("unnest(range(1, {} + 1))", operand(last)),
+            ("date_part" | "datepart", [part, value]) => self.extract(&part.to_string(), value)?,
+            ("date", [value]) => self.cast(CastKind::Cast, value, "date")?,
+            _ if self.dialect.shares_functions() => return Ok(None),
             _ => return self.date_function(name, args),
         }))
     }

@@ -40,8 +40,8 @@ pub(in crate::dbt) fn literal(text: &str) -> String {
     }
 }
 
-/// Tokenizes a query. Runi's identifiers are case-sensitive, so those that the warehouse treats as
-/// case-insensitive are lowercased.
+/// Tokenizes a query. Names that the warehouse treats as case-insensitive are lowercased, so that
+/// contracts and queries spell them alike.
 pub(super) fn tokens(
     sql: &str,
     grammar: &dyn sqlparser::dialect::Dialect,
@@ -62,11 +62,7 @@ pub(super) fn tokens(
                         "a name contains a quote, a backslash or a line break".to_owned(),
                     ));
                 }
-                if dialect != DbtDialect::Postgres
-                    && (dialect != DbtDialect::Snowflake || word.value == word.value.to_uppercase())
-                {
-                    word.value = word.value.to_lowercase();
-                }
+                word.value = dialect.stored_name(&word.value);
                 word.quote_style = (!is_plain(&word.value)).then_some('"');
             }
             Token::DoubleQuotedString(text)

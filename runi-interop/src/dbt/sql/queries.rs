@@ -2,26 +2,28 @@
 
 use super::expressions::{RewriteScope, bare, raw};
 use super::layout::is_plain;
-use super::{TranslationNote, columns, too_large};
+use super::{Relations, TranslationNote, columns, name_parts, too_large};
 use crate::dbt::DbtDialect;
-use crate::dbt::jinja::RELATIONS;
 use runi_model::schema::Schema;
 use sqlparser::ast::{
     Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, ObjectName, OrderByKind, Query, Select,
-    SelectItem, SetExpr, TableAlias, TableFactor, TableWithJoins, Visit, Visitor,
+    SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins,
+    Visit, Visitor,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 pub(super) struct QueryTranslator<'t> {
     pub(super) dialect: DbtDialect,
-    relations: &'t BTreeMap<String, Schema>,
+    relations: &'t Relations,
     /// The names of all `with` queries, which would hide a source of the same name.
     taken: BTreeSet<String>,
+    /// The table names that qualify columns.
+    qualifiers: BTreeSet<String>,
     /// The `with` queries that are visible, the innermost last. Their columns are unknown if they
     /// have errors.
     visible: Vec<(String, Option<Schema>)>,
-    pub(super) inputs: BTreeMap<String, String>,
+    pub(super) inputs: BTreeMap<usize, String>,
     pub(super) remarks: Vec<TranslationNote>,
     /// The number of expression types looked up in the engine so far.
     pub(super) type_lookups: usize,
@@ -30,15 +32,26 @@ pub(super) struct QueryTranslator<'t> {
 /// The maximum expression depth. The parser does not limit chains such as `a + b + c`.
 const MAX_DEPTH: usize = 500;
 
-/// Finds the names of all `with` queries, and stops at an expression that is too deep.
-struct CteNameCollector(BTreeSet<String>, usize);
+/// Finds the names that a source must not conflict with, and stops at an expression that is too deep.
+#[derive(Default)]
+struct NameCollector {
+    ctes: BTreeSet<String>,
+    qualifiers: BTreeSet<String>,
+    depth: usize,
+}
 
-impl Visitor for CteNameCollector {
+impl Visitor for NameCollector {
     type Break = ();
 
-    fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
-        self.1 += 1;
-        if self.1 > MAX_DEPTH {
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        if let Expr::CompoundIdentifier(parts) = expr {
+            let qualifiers = parts.iter().rev().skip(1);
+            self.qualifiers
+                .extend(qualifiers.map(|part| part.value.clone()));
+        }
+
+        self.depth += 1;
+        if self.depth > MAX_DEPTH {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -46,12 +59,25 @@ impl Visitor for CteNameCollector {
     }
 
     fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
-        self.1 -= 1;
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
+        for item in &select.projection {
+            if let SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                _,
+            ) = item
+            {
+                self.qualifiers.extend(name_parts(name));
+            }
+        }
         ControlFlow::Continue(())
     }
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        self.0.extend(
+        self.ctes.extend(
             query
                 .with
                 .iter()
@@ -65,17 +91,18 @@ impl Visitor for CteNameCollector {
 impl<'t> QueryTranslator<'t> {
     pub(super) fn new(
         dialect: DbtDialect,
-        relations: &'t BTreeMap<String, Schema>,
+        relations: &'t Relations,
         query: &Query,
     ) -> Result<Self, TranslationNote> {
-        let mut names = CteNameCollector(BTreeSet::new(), 0);
+        let mut names = NameCollector::default();
         if query.visit(&mut names).is_break() {
             return Err(too_large());
         }
         Ok(Self {
             dialect,
             relations,
-            taken: names.0,
+            taken: names.ctes,
+            qualifiers: names.qualifiers,
             visible: Vec::new(),
             inputs: BTreeMap::new(),
             remarks: Vec::new(),
@@ -84,10 +111,9 @@ impl<'t> QueryTranslator<'t> {
     }
 
     pub(super) fn views(&self) -> Vec<(String, Schema)> {
-        let inputs = self
-            .inputs
-            .iter()
-            .map(|(id, view)| (view, self.relations.get(id)));
+        let inputs = self.relations.values().filter_map(|relation| {
+            Some((self.inputs.get(&relation.index)?, Some(&relation.schema)))
+        });
         let all: BTreeMap<_, _> = inputs
             .chain(
                 self.visible
@@ -102,16 +128,14 @@ impl<'t> QueryTranslator<'t> {
 
     pub(super) fn query(&mut self, query: &mut Query) -> Result<(), TranslationNote> {
         let outer = self.visible.len();
-        if query.with.as_ref().is_some_and(|with| with.recursive) {
-            return Err(TranslationNote::new(
-                "recursive",
-                "Runi's SQL does not have `with recursive`",
-            ));
-        }
+        let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
 
         for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             cte.materialized = None;
-            let schema = self.table_query(&mut cte.query)?;
+            let schema = match is_recursive {
+                true => self.recursive_query(&mut cte.query, &cte.alias)?,
+                false => self.table_query(&mut cte.query)?,
+            };
             self.visible.push((
                 cte.alias.name.value.clone(),
                 renamed(schema, Some(&cte.alias)),
@@ -136,6 +160,29 @@ impl<'t> QueryTranslator<'t> {
         Ok(columns(&query.to_string(), &self.views()).ok())
     }
 
+    /// Translates a `with` query that may read itself, with the columns of its first branch.
+    fn recursive_query(
+        &mut self,
+        query: &mut Query,
+        alias: &TableAlias,
+    ) -> Result<Option<Schema>, TranslationNote> {
+        let SetExpr::SetOperation { left, .. } = &*query.body else {
+            return self.table_query(query);
+        };
+
+        let mut anchor = Query {
+            body: left.clone(),
+            order_by: None,
+            ..query.clone()
+        };
+        let schema = renamed(self.table_query(&mut anchor)?, Some(alias));
+
+        self.visible.push((alias.name.value.clone(), schema));
+        let schema = self.table_query(query);
+        self.visible.pop();
+        schema
+    }
+
     fn body(&mut self, body: &mut SetExpr) -> Result<RewriteScope, TranslationNote> {
         match body {
             SetExpr::Select(select) => return self.select(select),
@@ -157,6 +204,15 @@ impl<'t> QueryTranslator<'t> {
         }
 
         for item in &mut select.projection {
+            if let SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                _,
+            ) = item
+                && self.relations.contains_key(&name_parts(name))
+            {
+                name.0.drain(..name.0.len() - 1);
+            }
+
             let before = match item {
                 SelectItem::UnnamedExpr(Expr::Identifier(name)) => Some(name.clone()),
                 _ => None,
@@ -271,17 +327,21 @@ impl<'t> QueryTranslator<'t> {
                 table_with_joins,
                 alias: None,
             } => return self.tables(table_with_joins, scope),
-            other => {
-                let text = other.to_string().to_lowercase();
-                let start = text
-                    .split('(')
-                    .next()
-                    .unwrap_or_default()
-                    .replace(&format!("{RELATIONS}."), "");
-                return Err(TranslationNote::new(
-                    &start,
-                    format!("Runi's SQL cannot read from `{start}(…)`"),
-                ));
+            TableFactor::Pivot { table: input, .. } | TableFactor::Unpivot { table: input, .. } => {
+                let mut input_scope = RewriteScope::default();
+                self.table(input, &mut input_scope)?;
+                if let TableFactor::Pivot {
+                    aggregate_functions,
+                    ..
+                } = table
+                {
+                    self.rewrite(aggregate_functions, &input_scope)?;
+                }
+                self.generated_table(table, scope)
+            }
+            _ => {
+                self.rewrite(table, scope)?;
+                self.generated_table(table, scope)
             }
         };
 
@@ -292,58 +352,87 @@ impl<'t> QueryTranslator<'t> {
         Ok(())
     }
 
-    /// Replaces what `ref` has printed with the name of a source of the scenario.
+    /// The name and the columns of a translated table function, `pivot` or `unpivot`.
+    fn generated_table(
+        &self,
+        table: &TableFactor,
+        scope: &RewriteScope,
+    ) -> (String, Option<Schema>) {
+        let alias = match table {
+            TableFactor::Table { alias, .. }
+            | TableFactor::Function { alias, .. }
+            | TableFactor::UNNEST { alias, .. }
+            | TableFactor::Pivot { alias, .. }
+            | TableFactor::Unpivot { alias, .. } => alias.as_ref(),
+            _ => None,
+        };
+        let name = alias.map_or_else(
+            || format!("table {}", scope.tables.len()),
+            |alias| alias.name.value.clone(),
+        );
+
+        (
+            name,
+            columns(&format!("select * from {table}"), &self.views()).ok(),
+        )
+    }
+
+    /// Replaces the name of a table in the warehouse with that of a source of the scenario.
     fn named_table(
         &mut self,
         name: &mut ObjectName,
         alias: &mut Option<TableAlias>,
     ) -> Result<(String, Option<Schema>), TranslationNote> {
-        let parts: Vec<String> = name
-            .0
-            .iter()
-            .filter_map(|part| part.as_ident())
-            .map(|part| part.value.clone())
-            .collect();
+        let parts = name_parts(name);
         if let [own] = parts.as_slice()
             && let Some(found) = self.visible.iter().rfind(|(name, _)| name == own)
         {
             return Ok(found.clone());
         }
 
-        let id = match parts.as_slice() {
-            [schema, id] if schema == RELATIONS => id,
-            _ => {
-                return Err(TranslationNote::new(
-                    name.to_string(),
-                    format!("it reads the table `{name}` directly; name it with `source` or `ref`"),
-                ));
-            }
-        };
-        let schema = self
-            .relations
-            .get(id)
-            .ok_or_else(|| TranslationNote::new("this", "it reads its own table"))?;
+        let table = parts.last().cloned().unwrap_or_default();
+        let relation = self.relations.get(&parts).ok_or_else(|| {
+            let name = parts.join(".");
+            let reason =
+                format!("the table `{name}` is not in the project; declare it as a source");
+            TranslationNote::new(&table, reason)
+        })?;
 
-        let mut view = id.clone();
-        while !is_plain(&view)
-            || self.taken.contains(&view)
-            || view != *id && self.relations.contains_key(&view)
-        {
+        let is_other_id = |view: &String| {
+            *view != relation.id && self.relations.values().any(|other| other.id == *view)
+        };
+        let mut view = relation.id.clone();
+        while !is_plain(&view) || self.taken.contains(&view) || is_other_id(&view) {
             view.insert_str(0, "ref_");
         }
-        // Columns can be qualified with the name of the table.
-        if view != *id && alias.is_none() && !self.taken.contains(id) {
+
+        if view != table && alias.is_none() && self.qualifiers.contains(&table) {
             *alias = Some(TableAlias {
                 explicit: true,
-                name: Ident::with_quote('"', id),
+                name: match is_plain(&table) {
+                    true => Ident::new(table),
+                    false => Ident::with_quote('"', table),
+                },
                 columns: Vec::new(),
                 at: None,
             });
         }
 
         *name = ObjectName::from(vec![Ident::new(&view)]);
-        self.inputs.insert(id.clone(), view.clone());
-        Ok((view, Some(schema.clone())))
+        self.inputs.insert(relation.index, view.clone());
+        Ok((view, Some(relation.schema.clone())))
+    }
+
+    /// Removes the database and the schema from the name of a column, as in `shop.main.orders.id`.
+    pub(super) fn unqualify(&self, column: &mut Vec<Ident>) {
+        let Some((_, table)) = column.split_last() else {
+            return;
+        };
+
+        let table: Vec<String> = table.iter().map(|part| part.value.clone()).collect();
+        if self.relations.contains_key(&table) {
+            column.drain(..table.len() - 1);
+        }
     }
 }
 

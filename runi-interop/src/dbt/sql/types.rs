@@ -14,6 +14,10 @@ pub(super) fn timestamp(has_zone: bool) -> DataType {
 /// not widen them in arithmetic.
 pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
     let written = written.to_lowercase();
+    if let Some(item) = written.strip_suffix("[]") {
+        return Some(DataType::List(Box::new(data_type(item, dialect)?)));
+    }
+
     let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
     let (digits, after) = rest.split_once(')')?;
     let digits: Vec<u8> = digits
@@ -24,7 +28,7 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<Da
     Some(match format!("{}{after}", name.trim()).as_str() {
         "boolean" | "bool" => DataType::Boolean,
         "tinyint" | "smallint" | "int" | "integer" | "bigint" | "hugeint" | "int2" | "int4"
-        | "int8" | "int64" => DataType::Int64,
+        | "int8" | "int64" | "utinyint" | "usmallint" | "uinteger" | "ubigint" => DataType::Int64,
         "real" | "float4" if dialect != DbtDialect::Snowflake => DataType::Float32,
         "float" if dialect == DbtDialect::DuckDb => DataType::Float32,
         "real" | "float4" | "float" | "float8" | "float64" | "double" | "double precision" => {
@@ -45,6 +49,8 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<Da
         }
         "text" | "string" | "varchar" | "character varying" | "char" | "character" | "nvarchar"
         | "uuid" => DataType::String,
+        "json" | "jsonb" => DataType::Json,
+        "blob" | "bytea" | "bytes" | "binary" => DataType::Binary,
         "date" => DataType::Date,
         "time" | "time without time zone" => DataType::Time,
         "timestamp" => timestamp(dialect == DbtDialect::BigQuery),

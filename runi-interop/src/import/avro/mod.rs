@@ -19,11 +19,36 @@ use apache_avro::Schema;
 use runi_model::contract::{Contract, Field, RenamedField};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
+use std::path::Path;
 
 const FORMAT: &str = "Avro";
 type AvroObject = Map<String, Value>;
 /// Used for keys that every valid schema has.
 static NOTHING: Value = Value::Null;
+
+/// The schemas of the other `.avsc` files in the directory of `path`, if they define the names that
+/// `schema` lacks. Avro has no import statement, so its own compiler does the same.
+fn neighboring_definitions(schema: &Value, path: Option<&Path>) -> Option<Vec<Value>> {
+    let path = std::path::absolute(path?).ok()?;
+    let read = |file: &Path| {
+        let size = usize::try_from(file.metadata().ok()?.len()).ok()?;
+        check_schema_size(FORMAT, size).ok()?;
+        serde_json::from_slice::<Value>(&std::fs::read(file).ok()?).ok()
+    };
+
+    let entries = std::fs::read_dir(path.parent()?).ok()?.flatten();
+    let definitions: Vec<Value> = entries
+        .map(|entry| entry.path())
+        .filter(|file| *file != path && file.is_file() && file.extension() == Some("avsc".as_ref()))
+        .filter_map(|file| read(&file))
+        .filter(|definition| definition.get("name").is_some())
+        .collect();
+
+    // The files can refer to each other, and to `schema`, in any order.
+    let all = definitions.iter().chain([schema]);
+    Schema::parse_list(all.map(Value::to_string)).ok()?;
+    Some(definitions)
+}
 
 /// Imports a schema. Each record at its top level, or in a union there, becomes a contract.
 pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
@@ -33,10 +58,16 @@ pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
             ImportError::unreadable(FORMAT, error.to_string(), u32::try_from(error.line()).ok())
         })?;
     let schema = protocol_types(schema);
-    Schema::parse(&schema)
-        .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?;
+    let imported = match Schema::parse(&schema) {
+        Ok(_) => Vec::new(),
+        Err(error) => neighboring_definitions(&schema, input.path)
+            .ok_or_else(|| ImportError::unreadable(FORMAT, error.to_string(), None))?,
+    };
 
     let mut reader = AvroReader::default();
+    for definition in &imported {
+        reader.define(definition, "");
+    }
     reader.define(&schema, "");
     let branches = if let Value::Array(branches) = &schema {
         branches.as_slice()

@@ -87,10 +87,28 @@ impl SqlReader {
             named => named.iter().map(|ident| ident.value.clone()).collect(),
         };
 
+        let key_field = target
+            .zip(referred.first())
+            .and_then(|(it, name)| it.field(name));
+        let key_type = key_field.map(|field| field.ty.clone());
+
         match (columns, referred.as_slice()) {
             ([column], [target]) => {
                 let column =
                     find_column(contract, &column.value).unwrap_or_else(|| column.value.clone());
+
+                let own_type = contract.field(&column).map(|field| &field.ty);
+                if let Some((own, key)) = own_type.zip(key_type)
+                    && *own != key
+                    && !(own.is_textual() && key.is_textual())
+                {
+                    let loss = format!(
+                        "the reference to `{other}` is dropped: `{column}` is `{own}` and its key is \
+                         `{key}`, but `@references` needs equal types"
+                    );
+                    return self.add_loss(at, loss);
+                }
+
                 contract.references.push(ForeignKey {
                     column,
                     contract: other,

@@ -6,14 +6,13 @@ family! {
     /// Consumers that select columns by name are not affected, and old rows have no value in the
     /// new column. Consumers that use `select *`, read columns by position, or reject unknown JSON
     /// keys do notice. A source without the column stops the run with a drift error unless the
-    /// contract says `@drift(missing=warn)`; `--live` shows whether the sources already send it. A
-    /// default is never written into rows. It only tells consumers what to assume, so producers
-    /// must send a required field even if it has a default. Parts of a struct are always optional:
+    /// contract says `@drift(missing=warn)`; `--live` shows whether the sources already send it.
+    /// Parts of a struct are always optional:
     /// a new part falls under this rule too, and is null where a file lacks it. If a source already
     /// has the column, its values were ignored so far. Now they are read, and those that do not fit
     /// break their rows.
     F001 "optional-field-added": Compatible, Review,
-        "a field was added that is optional or has a default",
+        "an optional field was added",
         when "scenarios write all data that is read under the contract, and it fits, or the old \
              contract rejected additional columns":
             Compatible, Compatible,
@@ -24,9 +23,10 @@ family! {
     /// Existing rows have no value in this field, and producers that follow the old contract never
     /// send one. All of these rows break the new contract. Consumers are not affected. Add the
     /// field as optional, let every producer fill it, then make it required (`N001`).
-    /// `runi diff --with-data` shows whether that is safe.
+    /// `runi diff --with-data` shows whether that is safe. A default does not help: it is never
+    /// written into rows, and only tells consumers what to assume.
     F002 "required-field-added": Compatible, Breaking,
-        "a required field without a default was added",
+        "a required field was added",
         other_tools: "Avro and Confluent BACKWARD reject it; Iceberg rejects it; buf: \
              MESSAGE_SAME_REQUIRED_FIELDS (proto2); datacontract-cli: breaking for producers.";
 

@@ -1,0 +1,131 @@
+//! `runi import dbt --compare`: computes the imported datasets, and compares them with the tables
+//! that dbt has built.
+
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::commands::run::{enforce_shutdown_timeout, interrupt_flag};
+use crate::comparison::SAMPLES;
+use crate::error::CommandError;
+use crate::render::diff::dataset_text;
+use crate::render::text::plural;
+use crate::shell::{Shell, StatusTone};
+use crate::workspace;
+use runi_interop::dbt::{CONNECTION, DbtImport, DbtResourceKind, ImportedResource};
+use runi_lang::workspace::Workspace;
+use runi_model::data_diff::DataDiff;
+use runi_model::ir::{DataLocation, DatabaseSystem, Pipeline, VALID_FROM, VALID_TO};
+use runi_test::data_diff::{Baseline, StoredTable, WorkspaceVersion, compare_with_baselines};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The columns of a snapshot that depend on when it ran.
+const SNAPSHOT_COLUMNS: &[&str] = &[
+    "dbt_scd_id",
+    "dbt_updated_at",
+    "dbt_valid_from",
+    "dbt_valid_to",
+    VALID_FROM,
+    VALID_TO,
+];
+
+/// Compares the workspace in `root` with the warehouse, whose tables count as the old version.
+pub(super) fn compare(
+    import: &DbtImport,
+    root: &Path,
+    format: DataFormat,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<DataDiff, CommandError> {
+    let global = &GlobalArgs {
+        directory: Some(root.to_owned()),
+        ..global.clone()
+    };
+    let (workspace, pipelines) = workspace::select_pipelines(global, &[], format, shell)?;
+
+    let imported = import.imported.iter();
+    let baselines: Vec<Baseline> = imported.filter_map(|it| baseline(it, &workspace)).collect();
+    if baselines.is_empty() {
+        return Err(
+            CommandError::problems("dbt's catalog has no table that Runi can connect to").hint(
+                "run `dbt build` and `dbt docs generate` with DuckDB, PostgreSQL or Snowflake",
+            ),
+        );
+    }
+
+    let mut options =
+        workspace::run_options(global, &workspace, &workspace::root(global)?, &pipelines);
+    options.interrupt = interrupt_flag();
+    enforce_shutdown_timeout(Arc::clone(&options.interrupt));
+
+    let version = WorkspaceVersion {
+        workspace: &workspace,
+        pipelines: &pipelines,
+        options,
+    };
+    let mut announce =
+        |pipeline: &Pipeline| shell.status(StatusTone::Note, "Running", &pipeline.slug);
+    let diff = compare_with_baselines(&version, &baselines, usize::from(SAMPLES), &mut announce)?;
+
+    if format == DataFormat::Human {
+        print_differences(&diff, shell);
+    }
+    let equal = diff.datasets.len() - diff.changed().count();
+    let tone = if is_equal(&diff) {
+        StatusTone::Good
+    } else {
+        StatusTone::Bad
+    };
+    let total = plural(baselines.len() as u64, "table");
+    shell.status(
+        tone,
+        "Compared",
+        &format!("{equal} of {total} equal those of dbt"),
+    );
+    Ok(diff)
+}
+
+pub(super) fn is_equal(diff: &DataDiff) -> bool {
+    diff.uncompared.is_empty() && diff.changed().next().is_none()
+}
+
+fn baseline(resource: &ImportedResource, workspace: &Workspace) -> Option<Baseline> {
+    let table = resource.warehouse_table.as_ref()?;
+    let location = match &table.file {
+        Some(file) => DataLocation::in_file(DatabaseSystem::DuckDb, file, &table.table)?,
+        None => {
+            let connection = workspace.environment().connections.get(CONNECTION)?;
+            DataLocation::in_database(&connection.url, CONNECTION, &table.table)?
+        }
+    };
+
+    Some(Baseline {
+        dataset: resource.dataset.clone()?,
+        table: StoredTable {
+            location,
+            schema: table.schema.clone(),
+            renames: table.renames.clone(),
+        },
+        excluded_columns: match resource.kind {
+            DbtResourceKind::Snapshot => SNAPSHOT_COLUMNS,
+            _ => &[],
+        },
+    })
+}
+
+fn print_differences(diff: &DataDiff, shell: &Shell) {
+    for dataset in diff.changed() {
+        shell.print(&dataset_text(&format!("× {}", dataset.name), dataset));
+    }
+    for dataset in &diff.uncompared {
+        shell.print(&format!(
+            "  × {}: not compared: {}",
+            dataset.name, dataset.reason
+        ));
+    }
+
+    if diff.changed().next().is_some() {
+        shell.note(
+            "dbt's values come first; two runs of dbt also differ where SQL uses the current time, or \
+             an order with ties",
+        );
+    }
+}

@@ -1,0 +1,365 @@
+//! `runi diff --with-data`: the rows of two versions.
+
+use crate::support::Space;
+use serde_json::{Value, json};
+
+const CONTRACTS: &str = "\
+Contract: Sale
+  id     int64 @required
+  shop   string
+  amount int64
+  email  string @pii(email) @access(sales)
+  @key(id)
+";
+
+const FEATURE: &str = "\
+Feature: Sales
+
+Scenario: sales
+  @source(type=csv, path=\"sales.csv\", contract=Sale) as raw
+  @do   select id, shop, amount * 2 as amount from raw where id < 4
+  @sink(key=id, mode=merge)
+
+Scenario: totals
+  @do   select shop, sum(amount) as total from sales group by shop
+  @sink
+
+Scenario: shops
+  @do   select count(*) as shops, now() as counted_at from totals
+  @sink(shops, type=csv)
+
+Scenario: report
+  @do   select shops from shops
+  @sink
+";
+
+fn space(feature: &str) -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"sales\"\n");
+    space.write("contracts/all.contract", CONTRACTS);
+    space.write("features/all.dsl", feature);
+    space.write(
+        "sales.csv",
+        "id,shop,amount,email\n1,a,10,ann@x.org\n2,a,0,bob@x.org\n3,b,30,cy@x.org\n4,b,40,di@x.org\n",
+    );
+    space.committed()
+}
+
+fn data_diff(space: &Space) -> Value {
+    let result = space.runi(&["diff", "--with-data", "--format", "json"]);
+    result.json()["data"].clone()
+}
+
+/// The name and the status of each dataset, and its added, removed and changed rows.
+fn counts(data: &Value) -> Value {
+    let keys = [
+        "name",
+        "status",
+        "added_rows",
+        "removed_rows",
+        "changed_rows",
+    ];
+    let datasets = data["datasets"].as_array().unwrap().iter();
+    datasets
+        .map(|dataset| json!(keys.map(|key| &dataset[key])))
+        .collect()
+}
+
+#[test]
+fn rows_are_compared_downstream_until_they_are_equal() {
+    let space = space(FEATURE);
+    space.replace(
+        "features/all.dsl",
+        "* 2 as amount from raw where id < 4",
+        "* 3 as amount from raw where id <> 3",
+    );
+
+    let data = data_diff(&space);
+
+    let expected = json!([
+        ["sales", "changed", 1, 1, 1],
+        ["totals", "downstream", 0, 0, 2],
+        ["shops", "downstream", 0, 0, 0],
+    ]);
+    assert_eq!(counts(&data), expected, "{data:#}");
+    assert_eq!(
+        data["datasets"][0]["changed_columns"],
+        json!([{"name": "amount", "changed_rows": 1}])
+    );
+    assert_eq!(data["datasets"][1]["key"], json!(["shop"]));
+
+    space.runi(&["diff", "--with-data"]).exits(3).stdout_has(&[
+        "sales: 3 rows: 1 added, 1 removed, 1 changed",
+        "~ id=1, amount: 20 → 30",
+        "- id=3, shop=b, amount=60",
+        "inferred key: `shop`",
+    ]);
+    space
+        .runi(&["diff", "--with-data", "--format", "markdown"])
+        .stdout_has(&[
+            "| `totals` | downstream | 2 → 2 | 0 | 0 | 2 |",
+            "`~ shop=a, total: 20 → 30`",
+        ]);
+}
+
+#[test]
+fn nothing_is_published_and_stored_inputs_are_used() {
+    let space = space(FEATURE);
+    space.runi(&["run"]).exits(0);
+    let (outputs, runs) = (space.contents("out"), space.records().len());
+
+    // The stored `sales` do not have these rows, so they must not count.
+    space.write("sales.csv", "id,shop,amount,email\n1,c,1,\n");
+    space.replace(
+        "features/all.dsl",
+        "group by shop",
+        "where shop = 'a' group by shop",
+    );
+    let data = data_diff(&space);
+
+    assert_eq!(
+        counts(&data)[0],
+        json!(["totals", "changed", 0, 1, 0]),
+        "{data:#}"
+    );
+    assert_eq!(data["datasets"].as_array().unwrap().len(), 3);
+    assert_eq!(
+        (space.contents("out"), space.records().len()),
+        (outputs, runs)
+    );
+    assert_eq!(space.leftovers(), Vec::<String>::new());
+}
+
+#[test]
+fn a_threshold_fails_the_check() {
+    let space = space(FEATURE);
+    space.replace("features/all.dsl", "amount * 2", "amount * 2 + id // 3");
+
+    // One of three sales changes, and one of two totals.
+    for (limit, exit) in [("0", 1), ("1", 0), ("49%", 1), ("50%", 0), ("many", 2)] {
+        let args = [
+            "diff",
+            "--with-data",
+            "--exit-on",
+            "denied",
+            "--max-changed-rows",
+            limit,
+        ];
+        space.runi(&args).exits(exit);
+    }
+
+    space
+        .runi(&["ci", "--with-data", "--max-changed-rows", "49%"])
+        .exits(1);
+    let comment = space.text(".runi/ci/comment.md");
+    assert!(
+        comment.contains("❌ 1 dataset changed by more than 49%"),
+        "{comment}"
+    );
+}
+
+#[test]
+fn a_version_that_fails_is_never_reported_as_equal() {
+    let space = space(FEATURE);
+    for (sql, reason) in [
+        ("10 // amount", "division by zero"),
+        ("amout", "has errors"),
+    ] {
+        space.write("features/all.dsl", FEATURE.replace("amount * 2", sql));
+
+        let data = data_diff(&space);
+
+        assert_eq!(data["uncompared"][0]["name"], "sales", "{data:#}");
+        assert!(
+            data["uncompared"][0]["reason"]
+                .as_str()
+                .unwrap()
+                .contains(reason),
+            "{data:#}"
+        );
+        assert_eq!(counts(&data), json!([]));
+        space
+            .runi(&["diff", "--with-data", "--max-changed-rows", "100%"])
+            .exits(1);
+    }
+}
+
+#[test]
+fn samples_never_show_sensitive_values() {
+    let copy = "Feature: F\n\nScenario: copy\n  \
+                @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  \
+                @do   select id, shop, amount, email from raw\n  @sink(copy, contract=Sale)\n";
+    let space = space(copy);
+
+    space.write(
+        "features/all.dsl",
+        copy.replace(" email from", " upper(email) as email from"),
+    );
+    let data = data_diff(&space);
+    assert_eq!(counts(&data), json!([["copy", "changed", 0, 0, 4]]));
+    assert!(
+        !data.to_string().to_lowercase().contains("x.org"),
+        "{data:#}"
+    );
+
+    // The new version removes the label, and shows the values under another name.
+    space.write(
+        "features/all.dsl",
+        copy.replace("id, shop,", "id, email as shop,"),
+    );
+    space.replace("contracts/all.contract", " @pii(email) @access(sales)", "");
+    let data = data_diff(&space);
+    assert_eq!(counts(&data), json!([["copy", "changed", 0, 0, 4]]));
+    assert!(!data.to_string().contains("x.org"), "{data:#}");
+}
+
+#[test]
+fn added_removed_and_moved_datasets_are_told_apart() {
+    let space = space(FEATURE);
+    space.replace("features/all.dsl", "Scenario: report", "Scenario: summary");
+    space.replace("features/all.dsl", "shops, type=csv", "shops, type=json");
+
+    let data = data_diff(&space);
+
+    let expected = json!([
+        ["shops", "changed", 0, 0, 0],
+        ["summary", "added", 1, 0, 0],
+        ["report", "removed", 0, 1, 0],
+    ]);
+    assert_eq!(counts(&data), expected, "{data:#}");
+}
+
+#[test]
+fn a_change_cannot_show_what_the_old_version_does_not_read() {
+    let space = space(FEATURE);
+    space.write("contracts/line.contract", "Contract: Line\n  line string\n");
+    space.write("private.csv", "hunter2\n");
+    let reader = |path: &str| {
+        format!(
+            "Feature: X\n\nScenario: x\n  @source(type=csv, path=\"{path}\", header=false, delimiter=\"|\", contract=Line) as l\n  @sink\n"
+        )
+    };
+    let release = "@step(name=Q)\n    @do select id, reverse(email) as shop, amount from raw\n    \
+                   @release(email, because=\"x\", by=\"@me\")";
+    let released = FEATURE.replace(
+        "@do   select id, shop, amount * 2 as amount from raw where id < 4",
+        release,
+    );
+
+    for (path, text, secret) in [
+        ("features/x.dsl", reader("private.csv"), "hunter2"),
+        ("features/x.dsl", reader("sales.csv"), "x.org"),
+        ("features/all.dsl", released, "gro.x"),
+    ] {
+        space.write(path, &text);
+
+        let data = data_diff(&space).to_string();
+
+        assert!(!data.contains(secret), "{data}");
+        assert!(
+            data.contains("no samples") || data.contains("has errors"),
+            "{data}"
+        );
+    }
+}
+
+#[test]
+fn a_removed_column_and_another_mask_key_exceed_a_threshold() {
+    let gate = [
+        "diff",
+        "--with-data",
+        "--exit-on",
+        "denied",
+        "--max-changed-rows",
+        "0",
+    ];
+    let space = space(FEATURE);
+    space.replace("features/all.dsl", ", sum(amount) as total", "");
+    space
+        .runi(&gate)
+        .exits(1)
+        .stdout_has(&["× totals: 2 rows, equal in the compared columns"]);
+
+    space.write(
+        "features/all.dsl",
+        "Feature: F\n\nScenario: copy\n  @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  \
+         @sink(copy, contract=Sale)\n",
+    );
+    space.replace("contracts/all.contract", "@access(sales)", "@mask(hash)");
+    let manifest = |file: &str| {
+        format!(
+            "[workspace]\nname = \"sales\"\n[env.dev]\nmask_key = \"secret://sales/key\"\n\
+             [env.dev.secrets]\n\"secret://sales/key\" = {{ file = \"{file}\" }}\n"
+        )
+    };
+    space.write("a.key", "a".repeat(32));
+    space.write("b.key", "b".repeat(32));
+    space.write("Runi.toml", manifest("a.key"));
+    let space = space.committed();
+
+    space.write("Runi.toml", manifest("b.key"));
+    assert_eq!(
+        counts(&data_diff(&space)),
+        json!([["copy", "changed", 0, 0, 4]])
+    );
+}
+
+#[test]
+fn a_reader_of_more_than_the_staged_rows_is_not_reported_as_equal() {
+    let feature = "Feature: F\n\nScenario: sales\n  \
+        @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  @do select id from raw\n  \
+        @sink(sales, type=csv, path=\"ids/sales.csv\")\n\n\
+        Scenario: all\n  @source(type=csv, path=\"ids/*.csv\", contract=Id) as ids\n  \
+        @do select id from ids where id > 0\n  @sink\n";
+    let space = space(feature);
+    space.write("contracts/id.contract", "Contract: Id\n  id int64\n");
+    space.write("ids/manual.csv", "id\n9\n");
+    space.write("sales.csv", "id,shop,amount,email\n1,a,1,\nbad,a,1,\n");
+    space.runi(&["run"]).exits(0);
+    let space = space.committed();
+    let quarantine = space.files(".runi/quarantine");
+
+    space.replace("features/all.dsl", "id > 0", "id < 9");
+    space.replace(
+        "features/all.dsl",
+        "id from raw",
+        "id from raw where id < 100",
+    );
+    assert_eq!(
+        counts(&data_diff(&space))[1],
+        json!(["all", "changed", 0, 1, 0])
+    );
+
+    space.replace("features/all.dsl", "id < 100", "id > 100");
+    assert_eq!(data_diff(&space)["uncompared"][0]["name"], "all");
+    assert_eq!(space.files(".runi/quarantine"), quarantine);
+}
+
+#[test]
+fn a_comparison_of_one_interval_says_so() {
+    let feature = "Feature: F\n\nScenario: daily\n  @interval(day)\n  \
+        @source(type=csv, path=\"days.csv\", contract=Day) as raw\n  \
+        @do select day, n from raw where day >= $start and day < $end\n  @sink(mode=append)\n\n\
+        Scenario: total\n  @do select sum(n) as n from daily\n  @sink\n";
+    let space = space(feature);
+    space.write(
+        "contracts/day.contract",
+        "Contract: Day\n  day date\n  n int64\n",
+    );
+    space.write("days.csv", "day,n\n2026-01-01,1\n2026-01-02,2\n");
+    let space = space.committed();
+    space.replace("features/all.dsl", "day, n from", "day, n * 2 as n from");
+
+    let on = |day: &str| {
+        space
+            .runi(&["diff", "--with-data", "--start", day, "--format", "json"])
+            .json()
+    };
+
+    let total = &on("2026-01-02")["data"]["datasets"][1];
+    assert_eq!(
+        total["notes"],
+        json!(["only the interval 2026-01-02 is loaded"])
+    );
+    assert_eq!(on("2026-01-03")["data"]["uncompared"][0]["name"], "daily");
+}
