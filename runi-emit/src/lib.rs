@@ -90,6 +90,14 @@ fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
     ])
 }
 
+fn reject_nested_rules(field: &runi_model::contract::Field) -> EmitResult<()> {
+    let mut nested = field.rules.nested.iter();
+    if nested.any(|nested| nested.rules.value_rules().next().is_some()) {
+        return Err(Unsupported::new("a rule on a nested field"));
+    }
+    Ok(())
+}
+
 /// Converts a bound of `@range` or `@length` to SQL. `literal` writes bounds that are not exact
 /// numbers.
 fn range_limit(

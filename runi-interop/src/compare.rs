@@ -189,6 +189,7 @@ fn tag(key: &str) -> String {
         "type" => "the type".to_owned(),
         "name" => "the name".to_owned(),
         "enumeration" => "`@enum_policy`".to_owned(),
+        "nested" => "the tags of nested fields".to_owned(),
         "conversion" => "`@type`".to_owned(),
         "keys" => "`@key` or `@unique`".to_owned(),
         "rules" => "`@rule`".to_owned(),

@@ -256,7 +256,9 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
         .children()
         .filter(|child| child.kind() == SyntaxKind::Field)
         .collect();
-    if lines.len() != before.fields.len() || lines.is_empty() {
+    let mut fields = before.fields.iter().chain(&after.fields);
+    let has_nested_fields = fields.any(|field| !field.rules.nested.is_empty());
+    if lines.len() != before.fields.len() || lines.is_empty() || has_nested_fields {
         return None;
     }
 
@@ -514,6 +516,8 @@ fn merge_field(
     old: &Field,
     earlier: &[PreviousGeneration],
 ) -> Vec<&'static str> {
+    const NESTED_TAGS: &str = "the tags of its nested fields";
+
     let mut words = Vec::new();
     let is_from_source = |has_part: &dyn Fn(&Field) -> bool| {
         is_from_source(earlier, |contract| {
@@ -565,6 +569,19 @@ fn merge_field(
     {
         field.sensitivity.access.clone_from(&old.sensitivity.access);
         words.push("@access");
+    }
+
+    for nested in &old.rules.nested {
+        let ty = |field: &Field| field.at_path(&nested.path).map(|part| part.ty);
+        if ty(field) == ty(old)
+            && !field.rules.nested.iter().any(|it| it.path == nested.path)
+            && !is_from_source(&|field| field.rules.nested.contains(nested))
+        {
+            field.rules.nested.push(nested.clone());
+            if !words.contains(&NESTED_TAGS) {
+                words.push(NESTED_TAGS);
+            }
+        }
     }
 
     let description = &old.description;

@@ -25,6 +25,7 @@ const GROUPS: [(&str, &[&str]); 2] = [
             "format",
             "enumeration",
             "conversion",
+            "nested",
         ],
     ),
     ("sensitivity", &["pii", "access", "classification", "mask"]),
@@ -251,6 +252,8 @@ Contract: Full
   id  string  @required @unique @range(min=a, max=b) @length(min=1) @matches("[a-z]+") @format(uuid) @type(on_fail=warn) @pii(name) @access(sales) @classification(restricted) @mask(hash) @unit(x) @default(a) @deprecated(until=2030-01-01) "Which."
   state  enum(a, b)  @enum_policy(on_fail=fail)
   at  timestamp(UTC)
+  tags  list<string>
+  tags[]  @required
 
   @key(id)
   @rule "one": id <> 'x'

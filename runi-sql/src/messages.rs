@@ -225,11 +225,6 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
 
     match root {
         DataFusionError::SchemaError(error, _) => schema_error(error, text, range, known),
-        DataFusionError::NotImplemented(message) if message.contains("PGOverlap") => not_allowed(
-            "the operator `&&` is not supported",
-            range,
-            "use `and`, or `array_has_any(…, …)` to compare lists",
-        ),
         DataFusionError::NotImplemented(message) => not_allowed(clean(message), range, UNSUPPORTED),
         // DataFusion names these functions without their casts, so two that differ only in a cast
         // have the same name.

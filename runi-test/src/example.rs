@@ -211,10 +211,12 @@ fn step_inputs(
             classification: None,
             ..known.binding.contract.clone()
         };
-        contract
-            .fields
-            .iter_mut()
-            .for_each(|field| field.sensitivity = Sensitivity::default());
+        for field in &mut contract.fields {
+            field.sensitivity = Sensitivity::default();
+            for nested in &mut field.rules.nested {
+                nested.sensitivity = Sensitivity::default();
+            }
+        }
 
         args.items.retain(|arg| {
             arg.name

@@ -27,6 +27,8 @@ const BENCHMARKS: &[(&str, &str)] = &[
     ("fresh", "--runi {runi} --work {work}"),
     ("streams", "--runi {runi} --work {work} --seconds 40"),
     ("nexmark", "--runi {runi} --work {work}"),
+    ("dbt_import", "--runi {runi} --work {work}"),
+    ("data_diff", "--runi {runi} --work {work}"),
     ("artifacts", "--runi {runi}"),
     (
         "cluster",

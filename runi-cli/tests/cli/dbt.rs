@@ -396,7 +396,12 @@ fn an_incremental_model_computes_all_rows() {
     );
     project.import(0);
     assert_eq!(project.rows("m"), json!([{"n": 1}]));
-    assert!(project.space.text("features/m.dsl").contains("mode=merge"));
+    assert!(
+        project
+            .space
+            .text("features/m.dsl")
+            .contains("mode=replace")
+    );
 
     let mut unclear = DbtProject::new();
     unclear.seed("s", "n\n1\n").model_with(
@@ -701,4 +706,93 @@ fn secrets_and_other_files_stay_where_they_are() {
         .runi(&["import", "dbt", "p", "--out", "p"])
         .exits(2)
         .stderr_has(&["features"]);
+}
+
+#[test]
+fn delete_and_insert_replaces_all_rows_of_a_key() {
+    let model = |strategy: &str| {
+        json!({"config": {
+            "materialized": "incremental", "unique_key": "day", "incremental_strategy": strategy,
+        }})
+    };
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "day,n\n1,10\n1,11\n2,20\n")
+        .model_with("m", "select * from wh.main.s", model("delete+insert"))
+        .model_with("u", "select distinct day from wh.main.s", model("merge"))
+        .model("total", "select sum(n) as n from wh.main.m");
+    project.import(0);
+    assert_eq!(project.rows("total"), json!([{"n": 41}]));
+    assert!(project.space.text("features/u.dsl").contains("mode=merge"));
+
+    project.space.write("data/s.csv", "day,n\n1,1\n");
+
+    assert_eq!(project.rows("total"), json!([{"n": 21}]));
+}
+
+#[test]
+fn duckdb_idioms_keep_their_meaning() {
+    for (sql, expected) in [
+        (
+            "select count(*) as v from wh.main.s where k similar to 'b.*' and k not similar to 'b%'",
+            json!(1),
+        ),
+        (
+            "select k as v from wh.main.s order by all desc limit 1",
+            json!("bb"),
+        ),
+        (
+            "select sum(i.generate_series) as v from generate_series(1, 3) as i",
+            json!(6),
+        ),
+        ("select generate_series(1, 2) as v", json!([1, 2])),
+        (
+            "with c as (select *, id * 10 as id from wh.main.s) select max(id + id_1) as v from c",
+            json!(33),
+        ),
+        (
+            "with c as (from wh.main.s) select count(*) as v from c",
+            json!(3),
+        ),
+    ] {
+        let mut project = DbtProject::new();
+        project.seed("s", "id,k\n1,a\n2,bb\n3,\n").model("m", sql);
+        project.import(0);
+
+        assert_eq!(project.rows("m"), json!([{"v": expected}]), "{sql}");
+    }
+}
+
+#[test]
+fn models_that_would_have_other_rows_are_not_imported() {
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "n\n1\n")
+        .model_with(
+            "filtered",
+            "select n from wh.main.s where n > 1",
+            json!({
+                "raw_code": "select n from s {% if load_relation(this) %} where n > 1 {% endif %}",
+                "config": {"materialized": "incremental"},
+            }),
+        )
+        .model_with(
+            "renamed",
+            "select n from wh.main.s",
+            json!({"config": {"contract": {"enforced": true}}, "columns": {"id": {"name": "id"}}}),
+        )
+        .model("span", "select interval '1 day' as length")
+        .table("model.p.span", &[("length", "INTERVAL")])
+        .model("plain", "select n from wh.main.s");
+
+    let report = project.import(1);
+
+    for reason in [
+        "whether its table exists",
+        "the columns of its enforced contract",
+        "cannot store an interval",
+    ] {
+        assert!(report.contains(reason), "{report}");
+    }
+    assert!(project.space.exists("features/plain.dsl"));
 }

@@ -59,6 +59,7 @@ mod lsp;
 mod missing_features;
 mod mutant_proofs;
 mod mutants;
+mod nested_fields;
 mod other_workspaces;
 mod packages;
 mod packaging;

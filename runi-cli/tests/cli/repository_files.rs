@@ -313,6 +313,8 @@ fn every_file_of_a_fixture_is_used() {
     for (name, _) in all
         .iter()
         .filter(|(name, _)| name.contains("/tests/") || name.starts_with("golden/snapshots/"))
+        // dbt finds the tests of its project itself.
+        .filter(|(name, _)| !name.starts_with("fixtures/dbt/"))
         .filter(|(name, _)| !name.ends_with(".rs"))
     {
         let file = name.rsplit('/').next().unwrap_or(name);

@@ -4,7 +4,9 @@
 //! the new guarantee implies neither what the reader expects nor the old guarantee. Masks, units and
 //! write modes have no such order, so any change to them counts.
 
-use runi_model::contract::{Contract, DuplicatePolicy, Field, FieldRules, OnFail, ValueRange};
+use runi_model::contract::{
+    Contract, DuplicatePolicy, Field, FieldPath, FieldRules, OnFail, ValueRange,
+};
 use runi_model::ir::{
     DataLocation, RecordFormat, SinkColumn, SinkNode, SourceColumnMatch, VALID_FROM, WriteMode,
 };
@@ -121,12 +123,12 @@ impl<'a> SinkChange<'a> {
         reasons
     }
 
-    fn of_column(
+    fn of_column<'r>(
         &self,
         contract: &Contract,
         field: &Field,
-        old: WrittenColumn<'_>,
-        new: WrittenColumn<'_>,
+        old: WrittenColumn<'r>,
+        new: WrittenColumn<'r>,
     ) -> Vec<String> {
         let (name, reader) = (&new.column.name, &contract.name);
         let mut reasons = Vec::new();
@@ -162,15 +164,24 @@ impl<'a> SinkChange<'a> {
             return reasons;
         }
 
-        let expected = EnforcedRules::new(Some(&field.rules), contract.on_fail);
-        let [old, new] = [old, new].map(|it| EnforcedRules::new(it.rules, it.on_fail));
-        let weakened = new.not_implying(&old);
-        for rule in new.not_implying(&expected) {
-            if weakened.contains(&rule) {
-                reasons.push(format!(
-                    "the column `{name}` no longer guarantees the `{rule}` of `{reader}`"
-                ));
+        let mut weakened = |path: &FieldPath| {
+            let enforced = |it: WrittenColumn<'r>| EnforcedRules::new(it.rules, path, it.on_fail);
+            let (old, new) = (enforced(old), enforced(new));
+            let expected = EnforcedRules::new(Some(&field.rules), path, contract.on_fail);
+
+            let lost = new.not_implying(&old);
+            for rule in new.not_implying(&expected) {
+                if lost.contains(&rule) {
+                    reasons.push(format!(
+                        "the column `{name}{path}` no longer guarantees the `{rule}` of `{reader}`"
+                    ));
+                }
             }
+        };
+
+        weakened(&FieldPath::default());
+        for nested in &field.rules.nested {
+            weakened(&nested.path);
         }
         reasons
     }
@@ -389,6 +400,8 @@ fn fits(written: &DataType, read: &DataType) -> bool {
 /// The rules of a field that keep rows out.
 #[derive(Default)]
 struct EnforcedRules<'a> {
+    /// Only set for a nested field. The compiler infers whether a column can be null.
+    is_required: bool,
     range: Option<&'a ValueRange>,
     length: Option<&'a ValueRange>,
     matches: Option<&'a str>,
@@ -396,7 +409,16 @@ struct EnforcedRules<'a> {
 }
 
 impl<'a> EnforcedRules<'a> {
-    fn new(rules: Option<&'a FieldRules>, default: OnFail) -> Self {
+    /// The rules for the values at `path` in a column that has these `rules`.
+    fn new(rules: Option<&'a FieldRules>, path: &FieldPath, default: OnFail) -> Self {
+        let is_nested = !path.0.is_empty();
+        let rules = rules.and_then(
+            |rules| match rules.nested.iter().find(|it| it.path == *path) {
+                Some(nested) => Some(&nested.rules),
+                None => (!is_nested).then_some(rules),
+            },
+        );
+
         let range = |rule: &'a Option<ValueRange>| {
             rule.as_ref().filter(|it| is_enforced(it.on_fail, default))
         };
@@ -406,6 +428,7 @@ impl<'a> EnforcedRules<'a> {
         };
 
         rules.map_or_else(Self::default, |rules| Self {
+            is_required: is_nested && rules.required.is_some_and(|it| is_enforced(it, default)),
             range: range(&rules.range),
             length: range(&rules.length),
             matches: text(&rules.matches),
@@ -417,6 +440,7 @@ impl<'a> EnforcedRules<'a> {
     fn not_implying(&self, other: &Self) -> Vec<&'static str> {
         let is_same = |own, other: Option<&str>| other.is_none() || own == other;
         let implied = [
+            ("@required", self.is_required || !other.is_required),
             ("@range", is_within(self.range, other.range)),
             ("@length", is_within(self.length, other.length)),
             ("@matches", is_same(self.matches, other.matches)),

@@ -197,7 +197,8 @@ fn is_checkable(contract: &Contract, columns: &[ColumnFacts<'_>], unique: &[Vec<
                 unique: _,
                 enumeration: _,
                 conversion: _,
-            }
+                ref nested,
+            } if nested.is_empty()
         );
         let is_present = columns.iter().any(|column| column.field.name == field.name);
         has_no_value_rules && (is_present || !needs_value(contract, field))

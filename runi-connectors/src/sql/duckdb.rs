@@ -34,12 +34,26 @@ const STAGED: &str = "staged.parquet";
 /// The line that the process prints after each statement. On an error, it exits instead.
 const DONE: &str = "runi:done";
 
+const DEFAULT_CATALOG: &str = "db";
+
+/// The names that DuckDB already uses for catalogs and schemas.
+const RESERVED_CATALOGS: [&str; 6] = [
+    "information_schema",
+    "main",
+    "memory",
+    "pg_catalog",
+    "system",
+    "temp",
+];
+
 #[derive(Debug)]
 pub(super) struct DuckDbSession {
     process: Child,
     output: BufReader<ChildStdout>,
     /// Only this user can read it.
     directory: PathBuf,
+    /// The name under which the file is attached.
+    catalog: String,
     _parent: TempDirectory,
 }
 
@@ -94,11 +108,12 @@ impl DuckDbSession {
             process,
             output: BufReader::new(output),
             directory,
+            catalog: DEFAULT_CATALOG.to_owned(),
             _parent: parent,
         })
     }
 
-    /// Opens the database as `db`, and starts a transaction.
+    /// Opens the database, and starts a transaction.
     pub(super) fn attach(mut self, path: &Path, access: SessionAccess) -> io::Result<Self> {
         let text = |path: &Path| {
             path.to_str()
@@ -136,14 +151,25 @@ impl DuckDbSession {
         self.execute(&settings.map(|setting| format!("set {setting}")).join("; "))
             .map_err(old)?;
 
-        let mode = if access == SessionAccess::Read {
-            ", read_only"
-        } else {
-            ""
-        };
+        let mut mode = "";
+        if access == SessionAccess::Read {
+            mode = ", read_only";
+            // Views name their tables with the catalog, which DuckDB calls after the file.
+            let name = path.file_name().and_then(|name| name.to_str());
+            let stem = name.and_then(|name| name.split('.').find(|part| !part.is_empty()));
+            let is_usable = |stem: &&str| {
+                !RESERVED_CATALOGS.contains(&stem.to_lowercase().as_str())
+                    && !stem.contains(char::is_control)
+            };
+            stem.filter(is_usable)
+                .unwrap_or(DEFAULT_CATALOG)
+                .clone_into(&mut self.catalog);
+        }
+
         self.execute(&format!(
-            "attach {} as db (type duckdb{mode}); begin",
-            literal(&file)
+            "attach {} as {} (type duckdb{mode}); begin",
+            literal(&file),
+            quote_name(&self.catalog)
         ))?;
         Ok(self)
     }
@@ -207,15 +233,16 @@ impl Drop for DuckDbSession {
 
 /// The condition for the rows of a function such as `duckdb_columns()` that are about a table.
 /// `name` is the column with its name.
-fn catalog_filter(table: &TableName, name: &str) -> String {
+fn catalog_filter(catalog: &str, table: &TableName, name: &str) -> String {
     let schema = literal(if table.schema.is_empty() {
         "main"
     } else {
         &table.schema
     });
     format!(
-        "database_name = 'db' and lower(schema_name) = lower({schema}) and lower({name}) = \
+        "database_name = {} and lower(schema_name) = lower({schema}) and lower({name}) = \
          lower({})",
+        literal(catalog),
         literal(&table.name)
     )
 }
@@ -283,11 +310,12 @@ impl SqlSession for DuckDbSession {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let found = query_strings(
-            self,
+        let query = format!(
             "select nullif(schema_name, 'main'), table_name from duckdb_tables() where \
-             database_name = 'db'",
-        )?;
+             database_name = {}",
+            literal(&self.catalog)
+        );
+        let found = query_strings(self, &query)?;
         Ok(found
             .into_iter()
             .map(|[schema, name]| TableName { schema, name })
@@ -295,8 +323,8 @@ impl SqlSession for DuckDbSession {
     }
 
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
-        let of_table = catalog_filter(table, "table_name");
-        let of_view = catalog_filter(table, "view_name");
+        let of_table = catalog_filter(&self.catalog, table, "table_name");
+        let of_view = catalog_filter(&self.catalog, table, "view_name");
         let query = format!(
             "select 'table' from duckdb_tables() where {of_table} union all select 'view' from \
              duckdb_views() where {of_view}"
@@ -360,19 +388,21 @@ impl SqlSession for DuckDbSession {
         let query = format!(
             "select table_name, 'RESTRICT' from duckdb_constraints() where constraint_type = \
              'FOREIGN KEY' and {}",
-            catalog_filter(table, "referenced_table")
+            catalog_filter(&self.catalog, table, "referenced_table")
         );
         query_references(self, &query)
     }
 
     fn retype_advice(&self, table: &str, _column: &RelationColumn, _ty: &str) -> String {
-        // Only this session has attached the file as `db`.
-        rename_advice(table.strip_prefix("db.").unwrap_or(table))
+        // Only this session has attached the file under this name.
+        let prefix = format!("{}.", quote_name(&self.catalog));
+        rename_advice(table.strip_prefix(&prefix).unwrap_or(table))
     }
 
     fn name(&self, table: &TableName) -> String {
         format!(
-            "db.{}.{}",
+            "{}.{}.{}",
+            quote_name(&self.catalog),
             quote_name(if table.schema.is_empty() {
                 "main"
             } else {

@@ -81,6 +81,7 @@ fn compare_field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     constraints::compare(cx, old, new);
     policies::field(cx, old, new);
     governance::field(cx, old, new);
+    compare_nested_fields(cx, old, new);
     deprecation(cx, &new.name, &key, old.deprecated, new.deprecated);
 
     if old.description != new.description {
@@ -91,6 +92,38 @@ fn compare_field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         );
         cx.report(&rules::S003, &new.name, message)
             .at(Some(&format!("field/{}", old.name)), Some(&key));
+    }
+}
+
+/// Compares the tags of the nested fields that both types have. The others are changes of the type.
+fn compare_nested_fields(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
+    let mut paths = Vec::new();
+    for nested in new.rules.nested.iter().chain(&old.rules.nested) {
+        if !paths.contains(&&nested.path) {
+            paths.push(&nested.path);
+        }
+    }
+
+    let first = cx.changes.len();
+    for path in paths {
+        let Some(after) = new.at_path(path) else {
+            continue;
+        };
+        // An added field is null in existing rows, so its rules are new rules.
+        let before = old
+            .at_path(path)
+            .unwrap_or_else(|| Field::new(format!("{}{path}", old.name), after.ty.clone()));
+
+        constraints::compare(cx, &before, &after);
+        policies::field(cx, &before, &after);
+        // Otherwise the change was reported for the column, which inherits the labels.
+        if old.sensitivity == new.sensitivity {
+            governance::field(cx, &before, &after);
+        }
+    }
+
+    for change in cx.changes.iter_mut().skip(first) {
+        change.columns = vec![old.name.clone()];
     }
 }
 

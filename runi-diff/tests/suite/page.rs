@@ -198,6 +198,12 @@ const OTHER_EXAMPLES: &[(&str, &str, &str, &str)] = &[
         "voucher string @matches(\"[A-Z0-9]{8}\")",
     ),
     (
+        "K001",
+        "key (order_id) to (order_id, line)",
+        "line int32 @required\n@key(id)",
+        "line int32 @required\n@key(id, line)",
+    ),
+    (
         "K003",
         "reference added",
         "product int64",
@@ -319,6 +325,10 @@ const REASONS: &[(&str, &str)] = &[
     (
         "D002",
         "buf refuses it for proto2. Avro and proto3 do not notice it, so Runi asks for a review.",
+    ),
+    (
+        "K001",
+        "Rows that are unique by the old key are also unique by the wider one, so Runi does not call it breaking for producers.",
     ),
     (
         "S002",

@@ -259,6 +259,8 @@ impl<'a> PipelineLowering<'a> {
         ty: &DataType,
         present: Option<&str>,
     ) -> EmitResult<()> {
+        crate::reject_nested_rules(field)?;
+
         let column = name(&field.name);
         let rules = &field.rules;
         let mut add = |id: &str, on_fail: Option<OnFail>, is_broken: String| {

@@ -161,6 +161,8 @@ fn key(contract: &Contract, key: &UniqueKey) -> String {
 }
 
 fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<String> {
+    crate::reject_nested_rules(field)?;
+
     let column = name(&field.name)?;
     let rules = &field.rules;
     let own = || text(&field.name);

@@ -100,6 +100,7 @@ impl ParquetFooters {
                 && length.is_none()
                 && matches.is_none()
                 && format.is_none()
+                && field.rules.nested.is_empty()
                 && !field.ty.has_enum()
                 && self.reads_as(field)
                 && (required.is_none() || self.nulls(contract, &field.name) == Some(0))

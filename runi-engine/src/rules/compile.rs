@@ -3,13 +3,16 @@
 use super::bounds::ColumnBounds;
 use super::enumeration::AllowedValues;
 use super::format::{FormatPredicate, find_format};
+use super::nested::NestedValues;
 use super::pattern::RulePattern;
 use super::text::is_text;
 use super::verdicts::RuleMask;
 use super::{PredicateCompiler, RuleInfo};
 use crate::error::EngineError;
+use arrow::array::new_empty_array;
 use arrow::datatypes::{DataType, SchemaRef};
-use runi_model::contract::{Contract, Field, ForeignKey, OnFail, UniqueKey, ValueRange};
+use runi_io::types::to_arrow;
+use runi_model::contract::{Contract, Field, FieldPath, ForeignKey, OnFail, UniqueKey, ValueRange};
 use runi_model::text::quoted;
 use runi_model::types::DataType as LangType;
 use runi_sql::CompiledExpr;
@@ -36,6 +39,8 @@ pub(super) enum ColumnCheck {
     Matches(RulePattern),
     Format(FormatPredicate),
     Enum(AllowedValues),
+    /// The check applies to every value at this path in the column.
+    Nested(FieldPath, Box<ColumnCheck>),
 }
 
 /// The rules of a contract, compiled for batches of one schema.
@@ -54,7 +59,7 @@ impl ContractRules {
     /// Compiles all rules of a contract. `predicates` compiles the SQL of a `@rule`.
     ///
     /// The rules of a field are next to each other, in the order
-    /// `type, required, enum, range, length, matches, format, unique`. Keys, references and
+    /// `type, required, enum, range, length, matches, format, unique`, and then those of its nested fields. Keys, references and
     /// `@rule`s follow after all fields, each in the order of the contract. `@key` makes its
     /// columns required.
     ///
@@ -173,14 +178,6 @@ impl ContractRules {
             let columns = quoted(schema.fields().iter().map(|field| field.name()));
             return Err(wrong(format!("unknown column; the columns are {columns}")));
         };
-        let ty = arrow.data_type();
-        let text_only = |rule: &str| {
-            if is_text(ty) {
-                Ok(())
-            } else {
-                Err(wrong(format!("{rule} needs a string column, not {ty}")))
-            }
-        };
         let rules = &field.rules;
         let mut add =
             |id: &'static str, title: String, on_fail: Option<OnFail>, check: ColumnCheck| {
@@ -217,45 +214,50 @@ impl ContractRules {
             };
             add("enum", title, rules.enumeration, ColumnCheck::Enum(allowed));
         }
-        if let Some(range) = &rules.range {
-            let bounds =
-                ColumnBounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
-            let title = range_title(name, range);
-            add("range", title, range.on_fail, ColumnCheck::Range(bounds));
+        for rule in value_checks(field, arrow.data_type()).map_err(|it| wrong(it.to_string()))? {
+            add(rule.id, rule.title, rule.on_fail, rule.check);
         }
-        if let Some(range) = &rules.length {
-            text_only("a length")?;
-            let (min, max) = length(range).map_err(|error| wrong(error.to_string()))?;
-            add(
-                "length",
-                length_title(name, range),
-                range.on_fail,
-                ColumnCheck::Length(min, max),
-            );
-        }
-        if let Some((source, on_fail)) = &rules.matches {
-            text_only("a pattern")?;
-            let pattern = RulePattern::compile(source).map_err(|error| wrong(error.to_string()))?;
-            add(
-                "matches",
-                format!("{name} matches `{source}`"),
-                *on_fail,
-                ColumnCheck::Matches(pattern),
-            );
-        }
-        if let Some((wanted, on_fail)) = &rules.format {
-            text_only("a format")?;
-            let (_, description, format) =
-                find_format(wanted).ok_or_else(|| wrong(format!("unknown format `{wanted}`")))?;
-            add(
-                "format",
-                format!("{name} is {description}"),
-                *on_fail,
-                ColumnCheck::Format(*format),
-            );
-        }
+
         if let Some(key) = &rules.unique {
             self.add_key(key, key.on_fail.unwrap_or(contract.on_fail));
+        }
+
+        self.add_nested_fields(contract, field, (column, arrow.data_type()))
+            .map_err(|error| wrong(error.to_string()))
+    }
+
+    /// Adds the rules of the nested fields of the column with this index and type.
+    fn add_nested_fields(
+        &mut self,
+        contract: &Contract,
+        field: &Field,
+        (column, ty): (usize, &DataType),
+    ) -> Result<(), EngineError> {
+        for (path, nested) in field.nested_fields() {
+            let values = NestedValues::select(&new_empty_array(ty), path)?.values;
+            let ty = match values.data_type() {
+                DataType::Null => to_arrow(&nested.ty),
+                other => other.clone(),
+            };
+
+            let required = nested.rules.required.map(|on_fail| ValueCheck {
+                id: "required",
+                title: format!("{} is not null", nested.name),
+                on_fail,
+                check: ColumnCheck::Required,
+            });
+            for rule in required.into_iter().chain(value_checks(&nested, &ty)?) {
+                self.rules.push(RuleInfo {
+                    id: rule.id,
+                    title: rule.title,
+                    columns: vec![field.name.clone()],
+                    path: path.clone(),
+                    on_fail: rule.on_fail.unwrap_or(contract.on_fail),
+                    bit: self.rules.len(),
+                });
+                let check = ColumnCheck::Nested(path.clone(), Box::new(rule.check));
+                self.checks.push(RuleCheck::Column(column, check));
+            }
         }
         Ok(())
     }
@@ -289,11 +291,74 @@ impl ContractRules {
             id,
             title,
             columns,
+            path: FieldPath::default(),
             on_fail,
             bit: self.rules.len(),
         });
         self.checks.push(check);
     }
+}
+
+/// A compiled rule on the values of a field.
+struct ValueCheck {
+    id: &'static str,
+    title: String,
+    on_fail: Option<OnFail>,
+    check: ColumnCheck,
+}
+
+/// Compiles `@range`, `@length`, `@matches` and `@format` for values of the type `ty`.
+fn value_checks(field: &Field, ty: &DataType) -> Result<Vec<ValueCheck>, EngineError> {
+    let (name, rules) = (&field.name, &field.rules);
+    let invalid = |message: String| EngineError::Other {
+        context: format!("invalid rule for `{name}`"),
+        message,
+    };
+    let text_only = |rule: &str| {
+        if is_text(ty) {
+            Ok(())
+        } else {
+            Err(invalid(format!("{rule} needs a string column, not {ty}")))
+        }
+    };
+
+    let mut checks = Vec::new();
+    let mut add = |id, title, on_fail, check| {
+        checks.push(ValueCheck {
+            id,
+            title,
+            on_fail,
+            check,
+        });
+    };
+
+    if let Some(range) = &rules.range {
+        let check = ColumnCheck::Range(ColumnBounds::parse(range, ty)?);
+        add("range", range_title(name, range), range.on_fail, check);
+    }
+
+    if let Some(range) = &rules.length {
+        text_only("a length")?;
+        let (min, max) = length(range)?;
+        let check = ColumnCheck::Length(min, max);
+        add("length", length_title(name, range), range.on_fail, check);
+    }
+
+    if let Some((source, on_fail)) = &rules.matches {
+        text_only("a pattern")?;
+        let pattern = RulePattern::compile(source).map_err(|error| invalid(error.to_string()))?;
+        let title = format!("{name} matches `{source}`");
+        add("matches", title, *on_fail, ColumnCheck::Matches(pattern));
+    }
+
+    if let Some((wanted, on_fail)) = &rules.format {
+        text_only("a format")?;
+        let (_, description, format) =
+            find_format(wanted).ok_or_else(|| invalid(format!("unknown format `{wanted}`")))?;
+        let title = format!("{name} is {description}");
+        add("format", title, *on_fail, ColumnCheck::Format(*format));
+    }
+    Ok(checks)
 }
 
 fn range_title(name: &str, range: &ValueRange) -> String {

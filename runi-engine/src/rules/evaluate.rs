@@ -2,6 +2,7 @@
 
 use super::column_at;
 use super::compile::{ColumnCheck, ContractRules, RuleCheck};
+use super::nested::violating_rows;
 use super::text::failing;
 use super::verdicts::RuleVerdicts;
 use crate::error::EngineError;
@@ -101,6 +102,7 @@ pub(super) fn violating_values(
         ColumnCheck::Matches(pattern) => failing(values, |text| pattern.matches(text))?,
         ColumnCheck::Format(format) => failing(values, format)?,
         ColumnCheck::Enum(allowed) => allowed.violations(values)?,
+        ColumnCheck::Nested(path, check) => violating_rows(values, path, check)?,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Explains why a row violates a rule.
 
-use super::compile::{ContractRules, RuleCheck};
+use super::compile::{ColumnCheck, ContractRules, RuleCheck};
+use super::nested::NestedValues;
 use arrow::array::RecordBatch;
 use runi_io::canonical;
 use rustc_hash::FxHashSet;
@@ -23,14 +24,15 @@ impl ContractRules {
         let Some(info) = self.rules.get(rule) else {
             return "unknown rule".to_owned();
         };
+        let fields = format!("{}{}", info.columns.join("`, `"), info.path);
         if info.columns.iter().any(|column| sensitive.contains(column)) {
             return match info.id {
-                "required" => format!("`{}` is null", info.columns.join("`, `")),
-                _ => format!(
-                    "invalid value in `{}`; sensitive values are not shown",
-                    info.columns.join("`, `")
-                ),
+                "required" => format!("`{fields}` is null"),
+                _ => format!("invalid value in `{fields}`; sensitive values are not shown"),
             };
+        }
+        if let Some(value) = self.violating_nested_value(rule, batch, row) {
+            return format!("`{fields}` is {value}");
         }
 
         let values = || {
@@ -55,6 +57,26 @@ impl ContractRules {
             ),
             _ => values(),
         }
+    }
+
+    /// The first value in a row that violates the rule of a nested field.
+    fn violating_nested_value(
+        &self,
+        rule: usize,
+        batch: &RecordBatch,
+        row: usize,
+    ) -> Option<String> {
+        let RuleCheck::Column(column, ColumnCheck::Nested(path, check)) = self.checks.get(rule)?
+        else {
+            return None;
+        };
+
+        let cell = batch.columns().get(*column).filter(|it| row < it.len())?;
+        let nested = NestedValues::select(&cell.slice(row, 1), path).ok()?;
+        let (_, at) = nested.violations(check).ok()?.next()?;
+
+        let text = canonical::text(&nested.values, at).ok()?;
+        Some(text.map_or_else(|| "null".to_owned(), |text| quoted(&text)))
     }
 
     /// The error of a condition that cannot be evaluated for a row.

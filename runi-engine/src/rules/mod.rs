@@ -16,6 +16,7 @@ mod format;
 pub mod freshness;
 mod iso_codes;
 pub mod keys;
+mod nested;
 mod pattern;
 mod proofs;
 pub mod references;
@@ -30,7 +31,7 @@ pub use verdicts::{RuleMask, RuleVerdicts};
 
 use crate::error::EngineError;
 use arrow::array::{ArrayRef, RecordBatch};
-use runi_model::contract::OnFail;
+use runi_model::contract::{FieldPath, OnFail};
 use runi_sql::CompiledExpr;
 
 /// A rule of a contract. It has one bit in [`RuleVerdicts`].
@@ -43,6 +44,8 @@ pub struct RuleInfo {
     pub title: String,
     /// All columns of the rule. Empty for `@rule` expressions.
     pub columns: Vec<String>,
+    /// For the rule of a nested field, its path in the column. Otherwise empty.
+    pub path: FieldPath,
     /// The policy for rows that violate the rule. Defaults to the contract's policy.
     pub on_fail: OnFail,
     pub bit: usize,
@@ -56,7 +59,7 @@ impl RuleInfo {
         if self.columns.is_empty() {
             format!("{}:{}", self.id, self.title)
         } else {
-            format!("{}:{}", self.id, self.columns.join(","))
+            format!("{}:{}{}", self.id, self.columns.join(","), self.path)
         }
     }
 }

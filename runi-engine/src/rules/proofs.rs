@@ -94,6 +94,10 @@ fn holds_for_field(check: &ColumnCheck, field: usize, files: &ParquetCatalog) ->
     if matches!(check, ColumnCheck::Type) {
         return files.converts_exactly(field);
     }
+    if matches!(check, ColumnCheck::Nested(..)) {
+        return false;
+    }
+
     let Some(zones) = files.row_groups(field) else {
         return false;
     };

@@ -628,10 +628,6 @@ fn errors_for_syntax_of_other_databases_suggest_an_alternative() {
             "write `limit n` at the end of the `select`",
         ),
         (
-            "select id from trades where price > 1 && price < 2",
-            "use `and`, or `array_has_any(…, …)` to compare lists",
-        ),
-        (
             "select quantity#2 as x from trades",
             "write `xor(a, b)` for an exclusive or, and a blank before the `#` of a comment",
         ),

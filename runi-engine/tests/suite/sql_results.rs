@@ -339,7 +339,7 @@ async fn sums_that_differ_by_a_constant_share_their_work() {
     // The first row overflows, although the sum of the other parts would not.
     let sql = "select sum(n + 1) as a, sum(n + 2) as b, sum(n + 3) as c \
          from (select n from o where id = 1 union all select -100) t";
-    let overflow = "step `Step` failed: arithmetic overflow";
+    let overflow = "step `Step` failed: arithmetic overflow, in an expression over `n`";
     assert_eq!(run(sql).await.unwrap_err().to_string(), overflow);
 }
 
@@ -501,7 +501,7 @@ fn timestamps_are_correct_in_all_years() {
             "at at time zone 'UTC'",
             denver,
             "2024-07-02T03:00:00",
-            "2024-07-02T03:00:00Z",
+            "2024-07-02T03:00:00",
         ),
         (
             "at_time_zone(at, 'America/Denver', 'earlier')",

@@ -86,26 +86,23 @@ async fn all_strings_have_the_same_layout() {
 
 #[tokio::test]
 async fn arithmetic_returns_errors_instead_of_wrong_results() {
-    assert_eq!(
-        message("select id + 1 as n from t").await,
-        "step `Step` failed: arithmetic overflow"
-    );
-    assert_eq!(
-        message("select sum(id * 2) as n from t").await,
-        "step `Step` failed: arithmetic overflow"
-    );
-    assert_eq!(
-        message("select id / 0 as n from t").await,
-        "step `Step` failed: division by zero"
-    );
-    assert_eq!(
-        message("select 1.0 / rate as n from t").await,
-        "step `Step` failed: division by zero"
-    );
-    assert_eq!(
-        message("select cast(Name as int64) as n from t").await,
-        "step `Step` failed: a value cannot be cast to int64"
-    );
+    for (value, reason, column) in [
+        ("id + 1", "arithmetic overflow", "id"),
+        ("sum(id * 2)", "arithmetic overflow", "id"),
+        ("id / 0", "division by zero", "id"),
+        ("id % 0", "division by zero", "id"),
+        ("1.0 / rate", "division by zero", "rate"),
+        (
+            "cast(Name as int64)",
+            "a value cannot be cast to int64",
+            "Name",
+        ),
+    ] {
+        assert_eq!(
+            message(&format!("select {value} as n from t")).await,
+            format!("step `Step` failed: {reason}, in an expression over `{column}`")
+        );
+    }
     assert!(
         run("select id - 1 as n, coalesce(rate, 0.5) / 2 as r from t where rate > 0.5 or id in (select id from t where rate < 1e20)")
             .await
@@ -249,8 +246,8 @@ async fn results_that_would_use_all_memory_are_errors() {
         "rpad('a', id % 1000000000 + 1000000000)",
         "range(id)",
         "range(0, id)",
-        "generate_series(0, -id, -1)",
-        "generate_series(timestamp '2024-01-01', timestamp '2024-01-01' + case when id = 2 then interval '3000 days' else interval '1 day' end, interval '1 second')",
+        "coalesce(generate_series(0, -id, -1))",
+        "coalesce(generate_series(timestamp '2024-01-01', timestamp '2024-01-01' + case when id = 2 then interval '3000 days' else interval '1 day' end, interval '1 second'))",
         "array_repeat(cast(id as text), id)",
         "array_resize(make_array(id), id % 1000000000 + 1000000000, 0)",
         "replace(repeat('a', id % 3 * 1000000), 'a', repeat('b', 1000))",
@@ -319,7 +316,7 @@ async fn size_limits_do_not_change_ordinary_results() {
             "null", "null", "null", "null", "null", "X", "a#b#", "z", "z", "", "null"
         ])
     );
-    let lists = "select range(3) as a, range(1, 7, 2) as b, generate_series(3, 1, -1) as c, array_repeat('x', 2) as d, \
+    let lists = "select range(3) as a, range(1, 7, 2) as b, coalesce(generate_series(3, 1, -1)) as c, array_repeat('x', 2) as d, \
                  array_length(generate_series(date '2024-01-01', date '2024-12-31', interval '1 day')) as e";
     let rows = run(lists).await.unwrap();
     let shown = arrow::util::pretty::pretty_format_batches(&rows)
@@ -360,7 +357,7 @@ async fn the_average_of_a_decimal_has_sixteen_fractional_digits() {
         arrow::util::pretty::pretty_format_batches(&rows)
             .unwrap()
             .to_string()
-            .contains("| -0.016666 |")
+            .contains("| -0.0166666666666666 |")
     );
 }
 

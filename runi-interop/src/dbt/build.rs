@@ -58,6 +58,8 @@ pub(super) struct BuiltResource {
     /// The absolute path of the file in `location`, which stays in the dbt project.
     pub(super) external_file: Option<String>,
     pub(super) mode: Option<&'static str>,
+    /// The `by=` of `mode=replace`.
+    pub(super) replaced_by: Vec<String>,
     /// The upstream resources, by index, with their view names in the scenario.
     pub(super) inputs: BTreeMap<usize, String>,
     pub(super) sql: Option<String>,
@@ -102,6 +104,7 @@ impl BuiltResource {
             location: None,
             external_file: None,
             mode: None,
+            replaced_by: Vec::new(),
             inputs: BTreeMap::new(),
             sql: None,
             never_null: schema
@@ -435,6 +438,16 @@ impl<'p> ResourceBuilder<'p> {
         let node = &resource.node;
         let contract = node.setting("contract");
         if contract.is_some_and(|contract| contract.get("enforced") == Some(&Value::Bool(true))) {
+            let declared: Option<BTreeSet<String>> =
+                node.columns().map(|it| built.column(&it.name)).collect();
+            let count = built.contract.fields.len();
+            if declared.is_none_or(|names| !names.is_empty() && names.len() != count) {
+                return Err(ImportRejection::new(
+                    &resource.line_containing("contract"),
+                    "its query does not have the columns of its enforced contract",
+                ));
+            }
+
             built.has_contract = true;
             let reason = "its contract has the types of its query, and none of its `constraints`";
             self.report_change(resource, &resource.line_containing("contract"), reason);
@@ -452,9 +465,19 @@ impl<'p> ResourceBuilder<'p> {
                 );
             }
             "incremental" => {
-                let strategy = node.text_setting("incremental_strategy");
-                let upserts = matches!(strategy, None | Some("merge" | "delete+insert"));
+                let default = match self.project.dialect {
+                    DbtDialect::DuckDb | DbtDialect::Postgres => "delete+insert",
+                    DbtDialect::BigQuery | DbtDialect::Snowflake => "merge",
+                };
+                let strategy = node.text_setting("incremental_strategy").unwrap_or(default);
+                let upserts = matches!(strategy, "merge" | "delete+insert");
                 let reason = match unique_key(resource, built)?.filter(|_| upserts) {
+                    Some(columns) if strategy == "delete+insert" => {
+                        require(built, &columns);
+                        (built.mode, built.replaced_by) = (Some("replace"), columns);
+                        "each run computes all rows and replaces the stored ones with the same \
+                         `unique_key`, which must not be null; `since=` in a source reads only new rows"
+                    }
                     Some(columns) => {
                         make_incremental(built, "merge", columns);
                         "each run computes all rows and upserts them by `unique_key`, which must \
@@ -491,6 +514,13 @@ impl<'p> ResourceBuilder<'p> {
                 "only the strategies `timestamp` and `check` can be imported",
             ));
         };
+
+        if node.setting("dbt_valid_to_current").is_some() {
+            return Err(reject(
+                "with `dbt_valid_to_current`, its readers do not expect a null `dbt_valid_to`; remove \
+                 that setting",
+            ));
+        }
 
         let local = DataType::Timestamp {
             unit: runi_model::types::TimeUnit::Microsecond,
@@ -619,20 +649,20 @@ fn unique_key(
     names.iter().map(column).collect::<Result<_, _>>().map(Some)
 }
 
+fn require(built: &mut BuiltResource, columns: &[String]) {
+    for field in &mut built.contract.fields {
+        if columns.contains(&field.name) {
+            field.rules.required = Some(None);
+        }
+    }
+}
+
 /// Gives the output a key, and a mode that keeps earlier rows.
 fn make_incremental(built: &mut BuiltResource, mode: &'static str, columns: Vec<String>) {
     // The `key=` of a sink cannot quote a name.
     built.has_contract |= columns.iter().any(|name| readable_name(name) != *name);
 
-    for field in built
-        .contract
-        .fields
-        .iter_mut()
-        .filter(|field| columns.contains(&field.name))
-    {
-        field.rules.required = Some(None);
-    }
-
+    require(built, &columns);
     built.contract.keys.push(UniqueKey {
         columns,
         primary: true,

@@ -13,10 +13,12 @@ use std::ops::Range;
 const IS_INCREMENTAL: &str = "is_incremental";
 
 /// The names in dbt's Jinja context whose values can differ between runs.
-const CONTEXT_VALUES: [(&str, &str); 5] = [
+const CONTEXT_VALUES: [(&str, &str); 7] = [
     ("env_var(", "an environment variable"),
     ("flags.", "a flag of the dbt command"),
+    ("get_relation(", "whether a table exists"),
     ("invocation_id", "the ID of the dbt run"),
+    ("load_relation(", "whether a table exists"),
     ("modules.datetime", "the time"),
     ("run_started_at", "the time"),
 ];
@@ -36,7 +38,14 @@ impl DbtProject {
         })?;
         let mut sql = without_injected_ctes(compiled, node);
 
-        if node.text_setting("materialized") == Some("incremental") && !self.is_full_refresh {
+        let is_incremental = node.text_setting("materialized") == Some("incremental");
+        if is_incremental && looks_for_own_table(&node.raw_code) {
+            return Err(reject(
+                "its SQL depends on whether its table exists, and may only find new rows; use \
+                 `is_incremental()` instead",
+            ));
+        }
+        if is_incremental && !self.is_full_refresh {
             sql = Some(sql)
                 .filter(|_| !self.has_incremental_macros(node))
                 .and_then(|sql| without_incremental_blocks(&sql, &self.known_template(node)))
@@ -77,9 +86,11 @@ impl DbtProject {
         let mut frozen = Vec::from(CONTEXT_VALUES);
         frozen.retain(|(word, _)| parts.iter().any(|part| part.mentions(word)));
 
-        let indirect = self.indirect_macros(node);
-        let mut macros = node.depends_on.macros.iter().chain(indirect);
-        if macros.any(|unique_id| unique_id == "macro.dbt.statement") {
+        // Once dbt has run a node, its own macros include those of its materialization.
+        let mut indirect = self.indirect_macros(node).into_iter();
+        if parts.iter().any(|part| part.mentions("statement("))
+            || indirect.any(|unique_id| unique_id == "macro.dbt.statement")
+        {
             frozen.push(("{{", "the result of a query that a macro runs"));
         }
         frozen
@@ -141,6 +152,14 @@ impl DbtProject {
         let unique_id = found.next().filter(|_| found.next().is_none())?;
         self.by_unique_id.get(unique_id).copied()
     }
+}
+
+/// Whether a template tests for its own table without `is_incremental()`.
+fn looks_for_own_table(template: &str) -> bool {
+    let lookups = ["get_relation(", "load_cached_relation(", "load_relation("];
+    template_parts(template)
+        .iter()
+        .any(|part| part.mentions("this") && lookups.iter().any(|call| part.mentions(call)))
 }
 
 pub(super) fn needs_full_refresh(resource: &DbtResource) -> ImportRejection {

@@ -214,15 +214,25 @@ impl DbtFindings {
 
     /// Reports a key of a file that the import does not use.
     pub(super) fn ignore(&mut self, location: &ProjectLocation, key: &str) {
-        let reason = match key {
+        let change = match key {
             "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "sql_header" => {
-                return self.add(
-                    FindingEffect::Changed,
-                    location,
-                    &format!("`{key}`"),
-                    "Runi does not run these statements",
-                );
+                Some("Runi does not run these statements")
             }
+            "merge_exclude_columns" | "merge_update_columns" | "incremental_predicates" => {
+                Some("Runi updates all columns of every matching row")
+            }
+            _ => None,
+        };
+        if let Some(reason) = change {
+            return self.add(
+                FindingEffect::Changed,
+                location,
+                &format!("`{key}`"),
+                reason,
+            );
+        }
+
+        let reason = match key {
             "schema" | "database" | "alias" | "target_schema" | "target_database" => {
                 "all outputs are in `out/`, under the name of their model"
             }

@@ -167,6 +167,10 @@ fn sink(built: &BuiltResource) -> String {
         arguments.extend(columns.map(|columns| format!("key={columns}")));
     }
     arguments.extend(built.mode.map(|mode| format!("mode={mode}")));
+    if !built.replaced_by.is_empty() {
+        let columns = write::argument(&built.replaced_by.join(", "));
+        arguments.extend(columns.map(|columns| format!("by={columns}")));
+    }
     // In dbt, a row that the query of a snapshot filters out stays valid.
     if built.valid_from.is_some() {
         arguments.push("retract=false".to_owned());

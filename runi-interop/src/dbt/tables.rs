@@ -6,7 +6,7 @@ use super::external::{ExternalFile, ExternalFormat};
 use super::manifest::CatalogColumn;
 use super::project::{DbtResource, external_location, plain};
 use super::report::{ImportRejection, ProjectLocation};
-use super::sql::data_type;
+use super::sql::stored_type;
 use super::warehouse::{CONNECTION, qualified_name, same_name};
 use crate::ImportError;
 use crate::import::{ImportFormat, ImportInput, ImportOptions, import};
@@ -173,6 +173,18 @@ impl ResourceBuilder<'_> {
     ) -> Result<BuiltResource, ImportRejection> {
         let (header, rows) = self.csv_records(resource, files, delimiter.unwrap_or(b','))?;
 
+        let is_quoted_empty = |row: &csv::StringRecord| row.iter().any(|cell| cell == "''");
+        if self.project.dialect == DbtDialect::DuckDb && rows.iter().any(is_quoted_empty) {
+            let reason = "a cell is `''`, which stays two characters; DuckDB may read it as null";
+            self.report_change(resource, &resource.location, reason);
+        }
+        let mut lines = rows.iter().filter_map(|row| Some(row.position()?.line()));
+        if header.len() == 1 && files.len() == 1 && lines.next_back() > Some(rows.len() as u64 + 1)
+        {
+            let reason = "its empty lines are skipped; the warehouse may read them as nulls";
+            self.report_change(resource, &resource.location, reason);
+        }
+
         let mut schema = Schema::default();
         let mut columns = Vec::new();
         for (position, name) in header.iter().map(str::trim).enumerate() {
@@ -282,7 +294,7 @@ impl ResourceBuilder<'_> {
 
     /// Maps a type of the warehouse. An unknown one is reported, and read as text.
     fn known_type(&mut self, resource: &DbtResource, column: &str, name: &str) -> DataType {
-        data_type(name, self.project.dialect).unwrap_or_else(|| {
+        stored_type(name, self.project.dialect).unwrap_or_else(|| {
             let reason = format!("`{column}` is a string, because Runi lacks the type `{name}`");
             self.report_change(resource, &resource.location, &reason);
             DataType::String

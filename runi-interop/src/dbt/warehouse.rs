@@ -4,7 +4,7 @@ use super::DbtDialect;
 use super::manifest::CatalogColumn;
 use super::project::{DbtProject, DbtResource, text};
 use super::report::{ImportRejection, WarehouseTable};
-use super::sql::data_type;
+use super::sql::stored_type;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -60,9 +60,16 @@ impl DbtProject {
 
     /// The table that dbt has built for a resource, if the catalog has it.
     pub(super) fn warehouse_table(&self, resource: &DbtResource) -> Option<WarehouseTable> {
-        let (schema, renames) = self
+        let (mut schema, renames) = self
             .catalog_schema(resource, &resource.catalog_columns)
             .ok()?;
+
+        // No decimal has room for all values of an unconstrained `numeric`.
+        for (column, stored) in schema.columns.iter_mut().zip(&resource.catalog_columns) {
+            if self.dialect == DbtDialect::Postgres && stored.ty.eq_ignore_ascii_case("numeric") {
+                column.ty = DataType::Float64;
+            }
+        }
         let file = self.duckdb_file(resource);
 
         (!schema.columns.is_empty()).then(|| WarehouseTable {
@@ -97,7 +104,7 @@ impl DbtProject {
 
             schema.columns.push(Column {
                 name,
-                ty: data_type(&column.ty, self.dialect).unwrap_or(DataType::String),
+                ty: stored_type(&column.ty, self.dialect).unwrap_or(DataType::String),
                 nullable: true,
             });
         }

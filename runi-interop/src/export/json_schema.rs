@@ -57,6 +57,10 @@ fn unchecked_parts(contract: &Contract) -> Vec<ConversionLoss> {
                 "validators do not check the pattern `{ours}`: ECMA-262 has no equivalent"
             ));
         }
+        if !field.rules.nested.is_empty() {
+            add_loss("validators do not check the rules of its nested fields".to_owned());
+        }
+
         if field.rules.unique.is_some() {
             add_loss(
                 "validators do not check that values are unique: a schema describes one row"

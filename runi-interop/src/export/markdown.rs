@@ -37,7 +37,10 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
          | Field | Type | Constraints | Privacy | Description |\n\
          |---|---|---|---|---|\n",
     );
-    for field in &contract.fields {
+    let with_nested = contract.fields.iter().flat_map(|field| {
+        std::iter::once(field.clone()).chain(field.nested_fields().map(|(_, nested)| nested))
+    });
+    for field in &with_nested.collect::<Vec<_>>() {
         let row = [
             code(&field.name),
             type_text(&field.ty),

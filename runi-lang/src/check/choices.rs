@@ -299,6 +299,7 @@ pub(super) fn follows_from(
         && (new.length.is_none() || new.length == old.length)
         && (new.matches.is_none() || new.matches == old.matches)
         && (new.format.is_none() || new.format == old.format)
+        && (new.nested.is_empty() || new.nested == old.nested)
         && is_same_enum
 }
 
@@ -332,7 +333,9 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
         .flatten()
         .map(|(_, on_fail)| *on_fail);
     let values = field.ty.has_enum().then_some(field.rules.enumeration);
-    let mut of_value = limits.chain(forms).chain(values);
+    let nested = field.rules.nested.iter();
+    let nested = nested.flat_map(|nested| nested.rules.value_rules().map(|(_, on_fail)| on_fail));
+    let mut of_value = limits.chain(forms).chain(values).chain(nested);
 
     let unique: Vec<&UniqueKey> = unique_rules(contract, field)
         .filter(|(_, on_fail)| *on_fail == OnFail::Quarantine)

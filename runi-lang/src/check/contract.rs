@@ -36,6 +36,9 @@ pub fn check_contract(
         checker.names();
         for field in &contract.fields {
             checker.field(field);
+            for (_, nested) in field.nested_fields() {
+                checker.field(&nested);
+            }
         }
         checker.rules();
         checker.references();

@@ -75,12 +75,10 @@ impl SensitiveField {
     /// Whether everyone who may see this field may also see `other`: both have the same category,
     /// or without one, this field allows no additional roles.
     fn covers(&self, other: &Self) -> bool {
-        let category = |field: &Self| {
-            field
-                .labels
-                .iter()
-                .find(|label| matches!(label, PrivacyLabel::Pii(_)))
-                .cloned()
+        let categories = |field: &Self| {
+            let labels = field.labels.iter();
+            let categories = labels.filter(|label| matches!(label, PrivacyLabel::Pii(_)));
+            categories.cloned().collect::<Vec<_>>()
         };
         let roles = |field: &Self| {
             let roles = field.labels.iter().find_map(|label| match label {
@@ -93,7 +91,7 @@ impl SensitiveField {
             let (own, others) = (roles(self), roles(other));
             !own.is_empty() && own.iter().all(|role| others.contains(role))
         };
-        category(self) == category(other) && (category(self).is_some() || has_roles())
+        categories(self) == categories(other) && (!categories(self).is_empty() || has_roles())
     }
 }
 
@@ -386,7 +384,7 @@ pub(crate) fn accepts(
 
     match label {
         PrivacyLabel::Pii(category) => {
-            if field.sensitivity.pii.as_deref() != Some(category) {
+            if !field.pii_categories().any(|own| own == category) {
                 Err(UnprotectedField::MissingPii {
                     field: name(),
                     category: category.to_string(),

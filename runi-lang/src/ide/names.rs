@@ -229,6 +229,11 @@ impl OccurrenceFinder<'_> {
         for (name, range) in &fields {
             self.field(&contract, name, *range, OccurrenceRole::Definition);
         }
+        for nested in children(node, SyntaxKind::NestedField) {
+            if let Some((column, range)) = child_text(&nested, SyntaxKind::Name) {
+                self.field(&contract, &column, range, OccurrenceRole::Use);
+            }
+        }
 
         for tag in children(node, SyntaxKind::Tag) {
             let name = tag_name(&tag);

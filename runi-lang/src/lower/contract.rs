@@ -71,6 +71,9 @@ pub(super) fn contract(
             .fields
             .extend(field::field(cx, node, &contract.name, spans));
     }
+    for node in children(item, SyntaxKind::NestedField) {
+        field::nested_field(cx, &node, &mut contract, spans);
+    }
 
     contract
 }

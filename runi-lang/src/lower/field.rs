@@ -8,7 +8,24 @@ use crate::ast::{ArgValue, ItemSpans, Spanned};
 use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
-use runi_model::contract::{Field, Mask, UniqueKey, ValueRange};
+use runi_model::contract::{
+    Contract, Field, FieldPath, Mask, NestedField, PathSegment, UniqueKey, ValueRange,
+};
+use runi_model::diagnostics::contracts::{no_common_role, unknown_nested_field};
+use runi_model::diagnostics::names::unknown_column;
+use runi_model::types::DataType;
+
+/// The tags that a nested field can have.
+const NESTED_TAGS: &[&str] = &[
+    "required",
+    "range",
+    "length",
+    "matches",
+    "format",
+    "pii",
+    "access",
+    "classification",
+];
 
 /// Reads a field. A duplicate is reported and left out.
 pub(super) fn field(
@@ -26,7 +43,89 @@ pub(super) fn field(
     let ty = cx.type_below(node, TypePosition::Contract);
     spans.0.insert([key.as_str(), "/type"].concat(), ty.range);
     let mut field = Field::new(name.value, ty.value);
+    tags_and_description(cx, node, &key, &mut field, spans);
+    Some(field)
+}
 
+/// Reads a nested field, and adds it to its column, which inherits its labels.
+pub(super) fn nested_field(
+    cx: &mut LowerContext<'_>,
+    node: &SyntaxNode,
+    contract: &mut Contract,
+    spans: &mut ItemSpans,
+) {
+    let Some(name) = name(node) else { return };
+    let Some(at) = contract.fields.iter().position(|it| it.name == name.value) else {
+        let known: Vec<String> = contract.fields.iter().map(|it| it.name.clone()).collect();
+        let span = cx.span(name.range);
+        return cx.report(unknown_column(span, &name.value, &contract.name, &known));
+    };
+    let Some(column) = contract.fields.get_mut(at) else {
+        return;
+    };
+    let Some((path, mut field)) = resolve_path(cx, node, column) else {
+        return;
+    };
+
+    let range = children(node, SyntaxKind::PathSegment)
+        .fold(name.range, |range, part| range.cover(part.text_range()));
+    let key = [contract.name.as_str(), "/field/", field.name.as_str()].concat();
+    if !cx.declare(spans, key.clone(), range, "the field") {
+        return;
+    }
+    tags_and_description(cx, node, &key, &mut field, spans);
+
+    let labels = &mut column.sensitivity;
+    if !labels.inherit(&field.sensitivity, contract.classification) {
+        let span = cx.span(spans.get(&format!("{key}/@access")).unwrap_or(range));
+        cx.report(no_common_role(span, &column.name, &labels.access));
+    }
+    column.rules.nested.push(NestedField {
+        path,
+        rules: field.rules,
+        sensitivity: field.sensitivity,
+        description: field.description,
+    });
+}
+
+/// The path of a nested field, and a field without tags that has its name and type.
+fn resolve_path(
+    cx: &mut LowerContext<'_>,
+    node: &SyntaxNode,
+    column: &Field,
+) -> Option<(FieldPath, Field)> {
+    let (mut path, mut ty) = (FieldPath::default(), &column.ty);
+
+    for part in children(node, SyntaxKind::PathSegment) {
+        let segment = match part.text().to_string().strip_prefix('.') {
+            Some(member) => PathSegment::Member(unquote(member)),
+            None => PathSegment::Elements,
+        };
+
+        let Some(selected) = segment.select(ty) else {
+            // An invalid type has already been reported.
+            if *ty != DataType::Unknown {
+                let (span, parent) = (cx.span(part.text_range()), format!("{}{path}", column.name));
+                cx.report(unknown_nested_field(span, &parent, ty, &segment));
+            }
+            return None;
+        };
+        ty = selected;
+        path.0.push(segment);
+    }
+
+    let field = Field::new(format!("{}{path}", column.name), ty.clone());
+    Some((path, field))
+}
+
+/// Reads what follows the declaration of a field. `key` is the field's key in `spans`.
+fn tags_and_description(
+    cx: &mut LowerContext<'_>,
+    node: &SyntaxNode,
+    key: &str,
+    field: &mut Field,
+    spans: &mut ItemSpans,
+) {
     let mut descriptions = children(node, SyntaxKind::Description);
     if let Some(first) = descriptions.next() {
         field.description = unquote(&first.text().to_string());
@@ -36,11 +135,21 @@ pub(super) fn field(
     }
 
     for tag in tags(node) {
+        let is_column_only =
+            node.kind() == SyntaxKind::NestedField && !NESTED_TAGS.contains(&tag.name.as_str());
+
         match positions_of(&tag.name) {
+            Some(positions) if positions.contains(&TagPosition::Field) && is_column_only => {
+                cx.misplaced(
+                    &tag,
+                    "it applies to whole columns; put it on the column, or select the nested \
+                     field into a column of its own",
+                );
+            }
             Some(positions) if positions.contains(&TagPosition::Field) => {
-                let tag_key = [key.as_str(), "/@", tag.name.as_str()].concat();
+                let tag_key = [key, "/@", tag.name.as_str()].concat();
                 if cx.declare_tag(spans, tag_key, &tag) {
-                    field_tag(cx, &tag, &mut field);
+                    field_tag(cx, &tag, field);
                 }
             }
             Some(positions) if positions.contains(&TagPosition::Contract) => {
@@ -52,13 +161,11 @@ pub(super) fn field(
             Some(_) => cx.misplaced(&tag, "move it to a feature file"),
             None => {
                 if let Some(near) = cx.unknown_tag(&tag, &[TagPosition::Field]) {
-                    field_tag(cx, &tag.renamed(near), &mut field);
+                    field_tag(cx, &tag.renamed(near), field);
                 }
             }
         }
     }
-
-    Some(field)
 }
 
 fn field_tag(cx: &mut LowerContext<'_>, tag: &TagNode, field: &mut Field) {

@@ -110,6 +110,10 @@ kinds! {
     /// `a t` of `needs` and `gives`.
     ColumnDecl,
     Field,
+    /// A path into a column, with tags: `address.zip @required`.
+    NestedField,
+    /// `.name` or `[]` in the path of a nested field.
+    PathSegment,
     Type,
     /// The quoted text at the end of a field's line.
     Description,

@@ -1,6 +1,6 @@
 //! Fields of contracts: type, rules and sensitivity.
 
-use super::{Classification, OnFail, UniqueKey, present};
+use super::{Classification, NestedField, OnFail, UniqueKey, present};
 use crate::scalar::Date;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,9 @@ pub struct FieldRules {
     /// `@type(on_fail=…)`, for values that cannot be converted to the field's type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conversion: Option<OnFail>,
+    /// The rules and labels of the values inside a struct, a list or a map.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nested: Vec<NestedField>,
 }
 
 /// Lower and upper bounds, as SQL literals (`0`, `1.5`, `2020-01-01`).

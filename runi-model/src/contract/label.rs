@@ -73,7 +73,8 @@ impl Contract {
     #[must_use]
     pub fn labels_of(&self, field: &Field) -> Vec<PrivacyLabel> {
         let sensitivity = &field.sensitivity;
-        let mut labels = Vec::from_iter(sensitivity.pii.clone().map(PrivacyLabel::Pii));
+        let categories: BTreeSet<String> = field.pii_categories().cloned().collect();
+        let mut labels = Vec::from_iter(categories.into_iter().map(PrivacyLabel::Pii));
 
         if !sensitivity.access.is_empty() {
             let mut roles = sensitivity.access.clone();

@@ -4,11 +4,13 @@ mod classification;
 mod compatibility;
 mod field;
 mod label;
+mod nested;
 
 pub use classification::Classification;
 pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode, InvalidHistory};
 pub use field::{Field, FieldRules, Mask, Sensitivity, ValueRange};
 pub use label::{MaskedLabels, PrivacyLabel, UpstreamMasks};
+pub use nested::{FieldPath, NestedField, PathSegment};
 
 use crate::lookup::position;
 use crate::scalar::{Date, Duration, SemanticVersion};
@@ -321,11 +323,17 @@ impl Contract {
     /// change which rows are read or written.
     #[must_use]
     pub fn without_metadata(&self) -> Self {
-        let field = |field: &Field| Field {
-            unit: None,
-            deprecated: None,
-            description: String::new(),
-            ..field.clone()
+        let field = |field: &Field| {
+            let mut field = Field {
+                unit: None,
+                deprecated: None,
+                description: String::new(),
+                ..field.clone()
+            };
+            for nested in &mut field.rules.nested {
+                nested.description.clear();
+            }
+            field
         };
 
         Self {

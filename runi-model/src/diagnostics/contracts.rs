@@ -3,6 +3,7 @@
 
 use super::sinks::missing_column_help;
 use super::suggest::{quoted_list, similar_or};
+use crate::contract::PathSegment;
 use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::types::DataType;
 
@@ -33,6 +34,8 @@ codes! {
     RESERVED_NAME = "E0315", "reserved-name", Error;
     /// Several sources have the referenced contract.
     AMBIGUOUS_REFERENCE = "E0316", "ambiguous-reference", Error;
+    /// The column's type has no such path, or no role could read the column.
+    BAD_NESTED_FIELD = "E0317", "bad-nested-field", Error;
 }
 
 #[must_use]
@@ -66,6 +69,51 @@ pub fn reference_unchecked(
     .with_label("this reference is not checked")
     .with_secondary(rule, "reference declared here")
     .with_help(format!("add a `@source` with `contract={contract}`"))
+}
+
+/// Builds [`BAD_NESTED_FIELD`] for a path that continues with `segment` after `parent`, although
+/// the type of `parent` has no such part.
+#[must_use]
+pub fn unknown_nested_field(
+    span: DiagnosticSpan,
+    parent: &str,
+    ty: &DataType,
+    segment: &PathSegment,
+) -> Diagnostic {
+    let help = match (ty, segment) {
+        (DataType::Struct(members), _) => {
+            let names: Vec<String> = members.iter().map(|(name, _)| name.clone()).collect();
+            format!("the fields of `{parent}` are {}", quoted_list(&names))
+        }
+        (DataType::List(_) | DataType::Map(..), PathSegment::Member(_)) => {
+            format!("write `{parent}[]{segment}` for a field of each element")
+        }
+        _ => "only a struct, a list and a map have nested fields".to_owned(),
+    };
+
+    Diagnostic::new(
+        &BAD_NESTED_FIELD,
+        span,
+        format!("unknown nested field `{parent}{segment}`"),
+    )
+    .with_label(format!("`{parent}` is `{ty}`"))
+    .with_help(help)
+}
+
+/// Builds [`BAD_NESTED_FIELD`] for a nested field whose `@access` excludes all `roles` of its
+/// column.
+#[must_use]
+pub fn no_common_role(span: DiagnosticSpan, column: &str, roles: &[String]) -> Diagnostic {
+    Diagnostic::new(
+        &BAD_NESTED_FIELD,
+        span,
+        format!("no role may read all of `{column}`"),
+    )
+    .with_label(format!(
+        "the rest of `{column}` is restricted to {}",
+        quoted_list(roles)
+    ))
+    .with_help("a column is read as a whole, so add a role that may read all of its fields")
 }
 
 /// Builds [`RULE_TYPE`]. `wants` names the types that support the rule, such as `text`.

@@ -20,5 +20,6 @@ pub(crate) mod result_sizes;
 mod rounding_casts;
 mod shared;
 pub(crate) mod size_limits;
+mod temporal_defaults;
 pub(crate) mod temporal_text;
 pub(crate) mod time_limits;

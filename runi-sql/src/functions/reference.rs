@@ -26,6 +26,7 @@ pub(crate) const REWRITTEN: &[Description] = &[
     (Strings, "format(format, value, …)", "Replaces each `%s` or `{}` in a literal by the next value."),
     (Dates, "strftime(time, format)", "Formats with a literal such as `'%Y-%m-%d'`."),
     (Dates, "time_bucket(width, time)", "The local timestamp at which the bucket of a time starts."),
+    (Lists, "list_aggregate(list, name)", "Applies `'sum'`, `'avg'`, `'min'`, `'max'`, `'count'`, `'first'` or `'last'` to the items."),
     (Json, "json_array(value, …)", "An array of the values."),
     (Json, "json_extract_path(json, key, …)", "The value under the keys, which are literals."),
     (Json, "json_extract_path_text(json, key, …)", "The value under the keys, as a string."),
@@ -36,6 +37,11 @@ pub(crate) const REWRITTEN: &[Description] = &[
 #[rustfmt::skip]
 const DESCRIBED: &[Description] = &[
     (Numbers, "rint(x)", "Rounds to the nearest whole float, and a half to the even one."),
+    (Numbers, "width_bucket(x, start, end, count)", "The number of the equal-width bucket, from 1. It is 0 or `count + 1` outside the bounds."),
+    (Strings, "sha1(text)", "The SHA-1 hash, as hexadecimal digits."),
+    (Strings, "string_slice(text, first, last)", "As `text[first:last]`. Negative positions count from the end."),
+    (Strings, "url_decode(text)", "Decodes percent-encoding."),
+    (Strings, "url_encode(text)", "Percent-encodes all but letters, digits and `-._~`."),
     (Strings, "string_split(text, separator)", "The parts between the separators."),
     (Patterns, "regexp_extract(text, pattern[, group])", "The first match, or an empty string."),
     (Patterns, "regexp_extract_all(text, pattern[, group])", "All matches."),
@@ -45,6 +51,7 @@ const DESCRIBED: &[Description] = &[
     (Dates, "at_time_zone(time, zone[, 'earlier' or 'later'])", "The instant of a local time, or an instant in another zone."),
     (Dates, "date_diff(unit, start, end)", "The number of boundaries of the unit between two times."),
     (Dates, "date_sub(unit, start, end)", "The number of complete units between two times."),
+    (Dates, "epoch_ms(value)", "Converts a timestamp to milliseconds since 1970, or an integer back."),
     (Dates, "now()", "The start of the run."),
     (Dates, "strptime(text, format)", "Parses a timestamp with a format such as `'%d/%m/%Y'`."),
     (Dates, "to_char(time, format)", "Formats with `'YYYY-MM-DD'` or `'%Y-%m-%d'`."),

@@ -20,6 +20,7 @@ use super::local_time::{AT_TIME_ZONE, at_time_zone};
 use super::patterns::with_standard_patterns;
 use super::reference::{REWRITTEN, description, name_of};
 use super::rounding_casts::ROUNDED;
+use super::temporal_defaults::with_temporal_strings;
 use super::temporal_text::{TEMPORAL_TO_STRING, WITH_SECONDS};
 use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
@@ -143,6 +144,7 @@ const NEVER_FAIL: &[&str] = &[
     "random",
     "regexp_count",
     "regexp_match",
+    "string_slice",
     "string_split",
     "struct",
     "uuid",
@@ -225,7 +227,8 @@ impl Default for FunctionCatalog {
             .into_iter()
             .map(with_standard_patterns)
             .map(bounded)
-            .map(with_all_years);
+            .map(with_all_years)
+            .map(with_temporal_strings);
 
         let mut scalar = by_name(functions.chain(json::JsonOperation::all()).collect(), |f| {
             (f.name().to_owned(), f.aliases().to_vec())

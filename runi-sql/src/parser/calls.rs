@@ -22,6 +22,10 @@ pub(super) fn expand_call(
     let name = call.name.to_string().to_lowercase();
     let span = call.name.span();
     normalize_aggregate(call, &name, expander)?;
+    normalize_literals(call, &name, expander)?;
+    if let Some(list) = percentile_list(call, &name, expander)? {
+        return Ok(Some(list));
+    }
 
     let Some(args) = plain_arguments(call) else {
         return expand_macro(call, &name, expander);
@@ -44,6 +48,7 @@ pub(super) fn expand_call(
         ("json_extract_path" | "json_extract_path_text", [json, keys @ ..]) => {
             Some(json_path(&name, json, keys, span, expander)?)
         }
+        ("list_aggregate", [list, name]) => Some(list_aggregate(list, name, span, expander)?),
         ("num_nulls" | "num_nonnulls", values) => count_nulls(&name, values, span, expander)?,
         _ => return expand_macro(call, &name, expander),
     };
@@ -120,6 +125,88 @@ fn normalize_aggregate(call: &mut Function, name: &str, expander: &Expander<'_>)
     Ok(())
 }
 
+/// Gives string literals the meaning that they have in PostgreSQL's function.
+fn normalize_literals(
+    call: &mut Function,
+    name: &str,
+    expander: &mut Expander<'_>,
+) -> Rewritten<()> {
+    let FunctionArguments::List(list) = &mut call.args else {
+        return Ok(());
+    };
+
+    match (name, list.args.as_mut_slice()) {
+        ("generate_series", [_, _, _]) => {
+            for (arg, ty) in list
+                .args
+                .iter_mut()
+                .zip(["timestamp", "timestamp", "interval"])
+            {
+                if let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = arg
+                    && string_of(value).is_some_and(|it| it.trim().parse::<i64>().is_err())
+                {
+                    let template = format!("cast($x as {ty})");
+                    *value = expander.expr(&template, value.span(), &[("x", value)])?;
+                }
+            }
+        }
+        // `.` also matches a line break. DuckDB does not have these functions.
+        (
+            "regexp_match" | "regexp_substr",
+            [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(pattern))],
+        ) => match string_of(pattern) {
+            Some(text) if text.contains('.') => *pattern = string(format!("(?s){text}")),
+            Some(_) => {}
+            None => *pattern = expander.expr("'(?s)' || $p", pattern.span(), &[("p", pattern)])?,
+        },
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Rewrites `percentile_cont(array[a, b]) within group (…)` to a list of calls.
+fn percentile_list(
+    call: &Function,
+    name: &str,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Option<Expr>> {
+    let FunctionArguments::List(list) = &call.args else {
+        return Ok(None);
+    };
+    let ("percentile_cont" | "quantile_cont", Some(last)) = (name, list.args.last()) else {
+        return Ok(None);
+    };
+    let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions))) = last else {
+        return Ok(None);
+    };
+
+    let mut calls = Vec::new();
+    for fraction in &fractions.elem {
+        let mut copy = expander.duplicate(&Expr::Function(call.clone()))?;
+        if let Expr::Function(Function {
+            args: FunctionArguments::List(list),
+            ..
+        }) = &mut copy
+            && let Some(last) = list.args.last_mut()
+        {
+            *last = FunctionArg::Unnamed(FunctionArgExpr::Expr(fraction.clone()));
+        }
+        calls.push(copy);
+    }
+
+    // Without any value, the result is null and not a list of nulls.
+    let Some(first) = calls.first().cloned() else {
+        return Ok(None);
+    };
+    let span = call.name.span();
+    let args = [
+        ("first", &first),
+        ("all", &call_with("make_array", span, calls)),
+    ];
+    let template = "case when $first is not null then $all end";
+    expander.expr(template, span, &args).map(Some)
+}
+
 /// Buckets of months start in January, and all others on a Monday.
 fn time_bucket(
     width: &Expr,
@@ -175,6 +262,32 @@ fn format_text(
 /// Joins strings with `||`.
 pub(super) fn concatenate(parts: Vec<Expr>) -> Expr {
     balanced(parts, &BinaryOperator::StringConcat).unwrap_or_else(|| string(""))
+}
+
+fn list_aggregate(
+    list: &Expr,
+    name: &Expr,
+    span: Span,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Expr> {
+    let template = match string_of(name).map(str::to_lowercase).as_deref() {
+        Some("sum") => "list_sum($list)",
+        Some("avg") => "list_avg($list)",
+        Some("min") => "list_min($list)",
+        Some("max") => "list_max($list)",
+        Some("count") => "list_count($list)",
+        Some("first") => "list_first($list)",
+        Some("last") => "list_last($list)",
+        _ => {
+            let message = "`list_aggregate` does not support this aggregate";
+            return expander.reject(
+                span,
+                message,
+                "aggregate the rows of `unnest(list)` instead",
+            );
+        }
+    };
+    expander.expr(template, span, &[("list", list)])
 }
 
 fn json_array(items: &[&Expr], span: Span, expander: &mut Expander<'_>) -> Rewritten<Expr> {

@@ -8,7 +8,7 @@ use super::outer_columns::tables;
 use super::repeated_names::number_repeated_columns;
 use super::standard_forms::to_standard_form;
 use super::template::{Expander, Rewritten, take};
-use crate::functions::local_time::AT_TIME_ZONE;
+use crate::rewrite::operators::TIME_ZONE_OPERATOR;
 use datafusion::sql::sqlparser::ast::{
     self, SelectItem, Spanned, TimezoneInfo, Value, VisitMut, VisitorMut, visit_expressions_mut,
 };
@@ -40,8 +40,8 @@ pub(super) fn apply_standard<T: VisitMut>(
 /// ignores it, so a comparison with a column in another time zone would be wrong. This function
 /// adds the zone to the type.
 ///
-/// `… at time zone '…'` becomes a call, because DataFusion would convert it to nanoseconds, which
-/// end in the year 2262.
+/// `… at time zone '…'` becomes an operator that Runi plans, because DataFusion would convert it to
+/// nanoseconds, which end in the year 2262.
 pub(super) fn standardize(expr: &mut ast::Expr, expander: &mut Expander<'_>) -> Rewritten<()> {
     let replacement = match expr {
         ast::Expr::TypedString(typed) => {
@@ -59,10 +59,11 @@ pub(super) fn standardize(expr: &mut ast::Expr, expander: &mut Expander<'_>) -> 
         ast::Expr::AtTimeZone {
             timestamp,
             time_zone,
-        } => {
-            let name = ast::Ident::with_span(timestamp.span(), AT_TIME_ZONE);
-            Some(call(name, [take(timestamp), take(time_zone)]))
-        }
+        } => Some(ast::Expr::Nested(Box::new(ast::Expr::BinaryOp {
+            left: Box::new(take(timestamp)),
+            op: ast::BinaryOperator::Custom(TIME_ZONE_OPERATOR.to_owned()),
+            right: Box::new(take(time_zone)),
+        }))),
         ast::Expr::Function(function) => expand_call(function, expander)?,
         _ => expand_operator(expr, expander)?,
     };

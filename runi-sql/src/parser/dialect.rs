@@ -79,6 +79,11 @@ impl Dialect for RuniDialect {
             return Some(parse_list(parser, left));
         }
 
+        if let Some(test) = postfix_null_test(parser) {
+            parser.advance_token();
+            return Some(Ok(test(Box::new(left.clone()))));
+        }
+
         let negated = parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]);
         if !negated && !parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             return None;
@@ -104,6 +109,9 @@ impl Dialect for RuniDialect {
         let next = parser.peek_token_ref();
         if next.token == Token::Caret {
             return Some(Ok(POWER_PRECEDENCE));
+        }
+        if postfix_null_test(parser).is_some() {
+            return Some(Ok(self.prec_value(Precedence::Is)));
         }
         matches!(
             next.token,
@@ -142,6 +150,10 @@ impl Dialect for RuniDialect {
     }
 
     fn supports_named_fn_args_with_assignment_operator(&self) -> bool {
+        true
+    }
+
+    fn supports_from_first_select(&self) -> bool {
         true
     }
 
@@ -257,6 +269,16 @@ fn parse_plain_operand(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserErr
     })
 }
 
+/// The constructor of the test, if the next token is `isnull` or `notnull`.
+fn postfix_null_test(parser: &Parser<'_>) -> Option<fn(Box<Expr>) -> Expr> {
+    match &parser.peek_token_ref().token {
+        Token::Word(word) if word.quote_style.is_some() => None,
+        Token::Word(word) if word.value.eq_ignore_ascii_case("isnull") => Some(Expr::IsNull),
+        Token::Word(word) if word.value.eq_ignore_ascii_case("notnull") => Some(Expr::IsNotNull),
+        _ => None,
+    }
+}
+
 /// Whether the next tokens are `in ((…),` or `not in ((…),`.
 fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
     let token = |index| &parser.token_at(index).token;
@@ -326,6 +348,9 @@ fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
         }
         SqlType::HugeInt => ArrowType::Decimal128(38, 0),
         SqlType::CharacterVarying(_) => ArrowType::Utf8View,
+        SqlType::Custom(name, _) if name.to_string().eq_ignore_ascii_case("bpchar") => {
+            ArrowType::Utf8View
+        }
         SqlType::Datetime(None) => ArrowType::Timestamp(TimeUnit::Microsecond, None),
         SqlType::JSON | SqlType::JSONB => runi_io::json::layout(),
         SqlType::Binary(_) | SqlType::Varbinary(_) | SqlType::Bytea | SqlType::Blob(_) => {

@@ -2,7 +2,7 @@
 
 use super::calls::call_with;
 use super::date_parts::{computed_interval, extract};
-use super::row_comparisons::expand_row_comparison;
+use super::row_comparisons::{balanced, expand_row_comparison};
 use super::template::{Expander, Rewritten, string, string_of, take};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Spanned, UnaryOperator};
 
@@ -19,6 +19,7 @@ pub(super) fn expand_operator(
         Expr::BinaryOp { left, op, right } => {
             let function = match op {
                 BinaryOperator::BitwiseXor => "power",
+                BinaryOperator::PGOverlap => "array_has_any",
                 BinaryOperator::PGStartsWith => "starts_with",
                 _ => return Ok(None),
             };
@@ -38,6 +39,7 @@ pub(super) fn expand_operator(
             extract(&part, time, time.span(), expander)
         }
         Expr::Interval(interval) => computed_interval(interval, expander),
+        Expr::Like { any: true, .. } | Expr::ILike { any: true, .. } => like_any(expr, expander),
         Expr::SimilarTo { .. } => similar_to(expr, expander).map(Some),
         Expr::Substring {
             expr: text,
@@ -58,6 +60,42 @@ pub(super) fn expand_operator(
         }
         _ => Ok(None),
     }
+}
+
+/// Rewrites `text like any (array[a, b])` to `text like a or text like b`.
+fn like_any(expr: &Expr, expander: &mut Expander<'_>) -> Rewritten<Option<Expr>> {
+    let (operator, negated, text, patterns) = match expr {
+        Expr::Like {
+            negated,
+            expr,
+            pattern,
+            escape_char: None,
+            ..
+        } => ("like", negated, expr, pattern),
+        Expr::ILike {
+            negated,
+            expr,
+            pattern,
+            escape_char: None,
+            ..
+        } => ("ilike", negated, expr, pattern),
+        _ => return Ok(None),
+    };
+    let Expr::Nested(patterns) = &**patterns else {
+        return Ok(None);
+    };
+    let Expr::Array(patterns) = &**patterns else {
+        return Ok(None);
+    };
+
+    let not = if *negated { "not" } else { "" };
+    let template = format!("$text {not} {operator} $pattern");
+    let mut tests = Vec::new();
+    for pattern in &patterns.elem {
+        let args = [("text", &expander.duplicate(text)?), ("pattern", pattern)];
+        tests.push(expander.expr(&template, pattern.span(), &args)?);
+    }
+    Ok(balanced(tests, &BinaryOperator::Or).map(|any| Expr::Nested(Box::new(any))))
 }
 
 /// DataFusion would read the pattern as a regular expression that can match any part of the text.

@@ -4,6 +4,7 @@
 //! settled first, bottom up.
 
 use super::coercion::cast_unsigned_operands;
+use super::integer_widths::{InputWidths, IntegerWidth};
 use super::operators::{is_marked_divisor, mark_divisor};
 use crate::planner::visit_expressions;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType as ArrowType};
@@ -43,15 +44,19 @@ pub(super) fn settle_plan_decimals(plan: LogicalPlan) -> Result<LogicalPlan> {
             // Their types are fixed when they are planned.
             LogicalPlan::Values(_) => Transformed::no(plan),
             other => {
+                let inputs: Vec<LogicalPlan> = other.inputs().into_iter().cloned().collect();
+                let widths = InputWidths::new(inputs.iter().collect());
                 let schema = merge_schema(&other.inputs());
                 let names = NamePreserver::new(&other);
-                let mut settle = |expr: Expr| {
-                    if !needs_settling(&expr)? {
-                        return Ok(Transformed::no(expr));
-                    }
-                    let name = names.save(&expr);
-                    Ok(settle_types(expr, &schema)?.update_data(|expr| name.restore(expr)))
-                };
+                let mut settle =
+                    |expr: Expr| {
+                        if !needs_settling(&expr)? {
+                            return Ok(Transformed::no(expr));
+                        }
+                        let name = names.save(&expr);
+                        Ok(settle_types(expr, &schema, &widths)?
+                            .update_data(|expr| name.restore(expr)))
+                    };
                 other.map_expressions(|expr| match expr {
                     Expr::GroupingSet(_) => expr.map_children(&mut settle),
                     _ => settle(expr),
@@ -68,7 +73,7 @@ pub(super) fn settle_plan_decimals(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// Widens the operands of the decimal divisions and products in an expression.
 pub(super) fn settle_decimals(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     match multiplies_or_divides(&expr)? {
-        true => Ok(settle_types(expr, schema)?.data),
+        true => Ok(settle_types(expr, schema, &InputWidths::new(Vec::new()))?.data),
         false => Ok(expr),
     }
 }
@@ -83,15 +88,44 @@ fn needs_settling(expr: &Expr) -> Result<bool> {
     Ok(multiplies_or_divides(expr)? || expr.exists(|part| Ok(matches!(part, Expr::Case(_))))?)
 }
 
-fn settle_types(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn settle_types(
+    expr: Expr,
+    schema: &DFSchema,
+    widths: &InputWidths<'_>,
+) -> Result<Transformed<Expr>> {
     expr.transform_up(|expr| match expr {
         Expr::Case(case) => settle_case(case, schema),
-        Expr::BinaryExpr(binary) if binary.op == Operator::Divide => widen_quotient(binary, schema),
+        Expr::BinaryExpr(mut binary) if binary.op == Operator::Divide => {
+            let is_exact = divides_numerics(&binary, schema, widths)?;
+            if is_exact {
+                let dividend = std::mem::take(&mut *binary.left);
+                *binary.left = cast(dividend, ArrowType::Decimal128(32, DIVIDEND_SCALE));
+            }
+
+            let mut quotient = widen_quotient(binary, schema)?;
+            quotient.transformed |= is_exact;
+            Ok(quotient)
+        }
         Expr::BinaryExpr(binary) if binary.op == Operator::Multiply => {
             widen_product(binary, schema)
         }
         other => Ok(Transformed::no(other)),
     })
+}
+
+/// Whether both operands of a `/` are integers, but one would be `numeric` in PostgreSQL.
+fn divides_numerics(
+    division: &BinaryExpr,
+    schema: &DFSchema,
+    widths: &InputWidths<'_>,
+) -> Result<bool> {
+    let (left, right) = (&*division.left, &*division.right);
+    let is_numeric = |operand| widths.of(operand, schema) == IntegerWidth::Numeric;
+
+    Ok(!is_marked_divisor(right)
+        && right.get_type(schema)?.is_integer()
+        && left.get_type(schema)?.is_integer()
+        && (is_numeric(left) || is_numeric(right)))
 }
 
 /// The type of several numbers. `None` if they are not all numbers, or if the first already has it.

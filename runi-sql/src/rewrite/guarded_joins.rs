@@ -9,10 +9,12 @@
 use super::guarded::can_fail;
 use super::null_safe_joins::ExtractEqualKeys;
 use super::repeated_windows::RepeatedWindows;
-use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
-use datafusion::logical_expr::{Expr, Filter, JoinType, LogicalPlan};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Filter, JoinType, LogicalPlan, Operator, binary_expr, lit,
+};
 use datafusion::optimizer::optimizer::ApplyOrder;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
@@ -56,6 +58,16 @@ impl OptimizerRule for PushDownSafeFilter {
     }
 
     fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        normalize_comparisons(plan)?.transform_data(|plan| self.push_down(plan, config))
+    }
+}
+
+impl PushDownSafeFilter {
+    fn push_down(
         &self,
         plan: LogicalPlan,
         config: &dyn OptimizerConfig,
@@ -108,6 +120,47 @@ impl OptimizerRule for PushDownSafeFilter {
             pushed.transformed || is_moved,
         ))
     }
+}
+
+/// Puts the column first in each comparison with a literal, in all filters on top of a plan, and
+/// replaces a comparison with null by null.
+///
+/// DataFusion's rule assumes this form when it merges the conditions on a column, but breaks it itself
+/// when it pushes `a = b` below `select 1 as b`. It would then take `a = 1 and 1 = a` for a
+/// contradiction, and drop `a > null` beside `a > 0`.
+fn normalize_comparisons(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let LogicalPlan::Filter(filter) = plan else {
+        return Ok(Transformed::no(plan));
+    };
+
+    let plan = LogicalPlan::Filter(filter).map_children(normalize_comparisons)?;
+    plan.transform_data(|plan| plan.map_expressions(normalize_conjuncts))
+}
+
+fn normalize_conjuncts(condition: Expr) -> Result<Transformed<Expr>> {
+    use Operator::{And, Eq, Gt, GtEq, Lt, LtEq};
+
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = &condition else {
+        return Ok(Transformed::no(condition));
+    };
+    let (column, op, value) = match (&**left, *op, &**right) {
+        (_, And, _) => return condition.map_children(normalize_conjuncts),
+        (Expr::Column(column), op @ (Eq | Gt | GtEq | Lt | LtEq), Expr::Literal(value, _)) => {
+            (column, op, value)
+        }
+        (Expr::Literal(value, _), op @ (Eq | Gt | GtEq | Lt | LtEq), Expr::Column(column)) => {
+            (column, op.swap().unwrap_or(op), value)
+        }
+        _ => return Ok(Transformed::no(condition)),
+    };
+
+    let normalized = if value.is_null() {
+        lit(ScalarValue::Boolean(None))
+    } else {
+        binary_expr(Expr::Column(column.clone()), op, lit(value.clone()))
+    };
+    let is_changed = normalized != condition;
+    Ok(Transformed::new_transformed(normalized, is_changed))
 }
 
 fn below_filters(plan: &LogicalPlan) -> &LogicalPlan {

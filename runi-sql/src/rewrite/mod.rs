@@ -6,6 +6,7 @@ pub(crate) mod decimals;
 pub(crate) mod guarded;
 pub(crate) mod guarded_joins;
 mod integer_casts;
+mod integer_widths;
 pub(crate) mod lifted;
 pub(crate) mod literals;
 pub(crate) mod memberships;

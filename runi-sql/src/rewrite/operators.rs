@@ -4,27 +4,61 @@ use super::decimals::widen_quotient;
 use super::literals::with_type_of;
 use crate::functions::durations::to_interval;
 use crate::functions::library::intervals::{DIVIDE, MULTIPLY};
+use crate::functions::library::text::SLICE;
+use crate::functions::local_time::at_time_zone;
 use arrow::datatypes::{DataType as ArrowType, Field, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, Operator, cast};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
+};
+use datafusion::logical_expr::{
+    BinaryExpr, Cast, Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit,
+};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use std::sync::Arc;
 
 /// The name of the field of the cast that tells `a // b` from `a / b`.
 const MARKED_DIVISOR: &str = "//";
 
+/// The custom operator that the parser uses for `… at time zone …`.
+pub(crate) const TIME_ZONE_OPERATOR: &str = "at time zone";
+
 #[derive(Debug)]
 pub(crate) struct StandardOperators;
 
 impl ExprPlanner for StandardOperators {
+    /// Plans the subscripts of a string.
+    fn plan_field_access(
+        &self,
+        access: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        let is_string = || access.expr.get_type(schema).is_ok_and(|ty| ty.is_string());
+        let (first, last) = match &access.field_access {
+            GetFieldAccess::ListIndex { key } if is_string() => (key, key),
+            GetFieldAccess::ListRange {
+                start,
+                stop,
+                stride,
+            } if **stride == lit(1_i64) && is_string() => (start, stop),
+            _ => return Ok(PlannerResult::Original(access)),
+        };
+
+        let args = vec![access.expr.clone(), (**first).clone(), (**last).clone()];
+        Ok(PlannerResult::Planned(SLICE.udf().call(args)))
+    }
+
     fn plan_binary_op(
         &self,
         mut expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         use BinaryOperator::{Divide, DuckIntegerDivide, Eq, Minus, Modulo, Multiply, NotEq, Plus};
+        if matches!(&expr.op, BinaryOperator::Custom(name) if name == TIME_ZONE_OPERATOR) {
+            return convert_time_zone(expr, schema).map(PlannerResult::Planned);
+        }
+
         let is_string =
             |operand: &Expr| matches!(operand, Expr::Literal(it, _) if it.try_as_str().is_some());
         let needs_types = match expr.op {
@@ -84,6 +118,23 @@ impl ExprPlanner for StandardOperators {
     }
 }
 
+/// `at time zone` converts a local time to an instant, and an instant to a local time.
+/// A string literal is an instant.
+fn convert_time_zone(mut expr: RawBinaryExpr, schema: &DFSchema) -> Result<Expr> {
+    if matches!(&expr.left, Expr::Literal(it, _) if it.try_as_str().is_some()) {
+        let instant = ArrowType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+        expr.left = cast(expr.left, instant);
+    }
+
+    let ty = expr.left.get_type(schema)?;
+    let instant = at_time_zone().call(vec![expr.left, expr.right]);
+
+    Ok(match ty {
+        ArrowType::Timestamp(unit, Some(_)) => cast(instant, ArrowType::Timestamp(unit, None)),
+        _ => instant,
+    })
+}
+
 fn is_interval(ty: &ArrowType) -> bool {
     matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_))
 }
@@ -95,12 +146,24 @@ fn as_interval(value: Expr, ty: &ArrowType) -> Expr {
     }
 }
 
-/// A date plus an interval is a timestamp, and a string that is added to a timestamp is an interval.
+/// A date plus an interval is a timestamp. A string literal that is added to a timestamp is an
+/// interval, and one that is subtracted from a time, or the reverse, has the type of that time.
 fn shift_operands(expr: &mut RawBinaryExpr, left: &ArrowType, right: &ArrowType) {
     let convert = |operand: &mut Expr, ty| *operand = cast(std::mem::take(operand), ty);
     let timestamp = ArrowType::Timestamp(TimeUnit::Microsecond, None);
 
+    let is_time = |ty: &ArrowType| matches!(ty, ArrowType::Date32 | ArrowType::Timestamp(..));
+    let is_minus = expr.op == BinaryOperator::Minus;
+    let is_text =
+        |operand: &Expr| matches!(operand, Expr::Literal(it, _) if it.try_as_str().is_some());
+
     match (left, right) {
+        (time, _) if is_minus && is_time(time) && is_text(&expr.right) => {
+            convert(&mut expr.right, time.clone());
+        }
+        (_, time) if is_minus && is_time(time) && is_text(&expr.left) => {
+            convert(&mut expr.left, time.clone());
+        }
         (ArrowType::Date32, right) if is_interval(right) => convert(&mut expr.left, timestamp),
         (left, ArrowType::Date32) if is_interval(left) => convert(&mut expr.right, timestamp),
         (ArrowType::Timestamp(..), right)

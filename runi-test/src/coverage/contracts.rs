@@ -13,6 +13,7 @@ use runi_lang::ast::SpannedSql;
 use runi_lang::check::WorkspaceLookup;
 use runi_lang::lower::read_model;
 use runi_lang::syntax::{FileKind, parse};
+use runi_model::contract::FieldPath;
 use runi_model::contract::{Contract, ContractRule, OnFail};
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode, RowsNode, SinkNode};
 use runi_model::sql::{SqlBindings, literal, quote_name};
@@ -260,7 +261,8 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
             .iter()
             .filter(|key| !key.primary)
             .position(|key| key.columns == rule.columns);
-        let field = format!("field/{}", rule.columns.first().map_or("", String::as_str));
+        let column = rule.columns.first().map_or("", String::as_str);
+        let field = format!("field/{column}{}", rule.path);
         let keys = match (rule.id, unique) {
             ("key", _) => vec![tag_item("key", 0)],
             ("unique", Some(index)) => vec![tag_item("unique", index)],
@@ -280,6 +282,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
             id: "rule",
             title: rule.title.clone(),
             columns: Vec::new(),
+            path: FieldPath::default(),
             on_fail,
             bit: 0,
         };
@@ -298,7 +301,7 @@ fn can_break(rule: &RuleInfo, used: ContractApplication<'_>, sources: &[&str]) -
     rule.on_fail != OnFail::Fail
         && match rule.id {
             "type" => used.is_source && ty.is_some_and(|ty| !ty.is_textual()),
-            "required" => input.is_none_or(|column| column.nullable),
+            "required" if rule.path.0.is_empty() => input.is_none_or(|column| column.nullable),
             "enum" => input.is_none_or(|column| Some(&column.ty) != ty),
             "references" => used
                 .contract

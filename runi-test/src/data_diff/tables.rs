@@ -219,6 +219,19 @@ impl TablePair<'_> {
             let new = self.collect(after, &mut added, matcher.group(), is_wanted)?;
             matcher.add(&old, &new).map_err(failed)?;
         }
+
+        // Otherwise these rows would silently count as equal.
+        for (table, surplus) in [(before, &removed), (after, &added)] {
+            if let Some(table) = table.filter(|_| surplus.values().any(|copies| *copies > 0)) {
+                return Err(EngineError::Other {
+                    context: format!("cannot compare `{}`", table.location.path),
+                    message: "its rows differ between two reads, as in a view that calls `now()` \
+                              or `random()`"
+                        .to_owned(),
+                });
+            }
+        }
+
         matcher.finish(diff);
         Ok(())
     }

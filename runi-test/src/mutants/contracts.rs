@@ -226,6 +226,7 @@ impl SiteFinder<'_> {
         }
 
         self.field_limits(used, field);
+        self.nested_fields(used, field);
         if rules
             .matches
             .as_ref()
@@ -264,6 +265,26 @@ impl SiteFinder<'_> {
                 PipelineEdit::Unmask(sink, field.name.clone()),
                 false,
             );
+        }
+    }
+
+    /// Adds a mutant that drops each rule of a nested field.
+    fn nested_fields(&mut self, used: &ContractSite<'_>, field: &Field) {
+        for (path, nested) in field.nested_fields() {
+            let is_no_op = used.was_checked(field, |earlier| {
+                let mut earlier = earlier.nested.iter();
+                earlier.any(|it| it.path == *path && it.rules == nested.rules)
+            });
+
+            for (tag, on_fail) in nested.rules.value_rules() {
+                if used.is_enforced(on_fail) {
+                    let without = used.with_rules(field, |rules| {
+                        let own = rules.nested.iter_mut().filter(|it| it.path == *path);
+                        own.for_each(|it| it.rules.remove(tag));
+                    });
+                    self.drop_rule(used, used.field_tag(&nested, tag), without, is_no_op);
+                }
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use arrow::compute::take;
 use arrow::datatypes::DataType as ArrowType;
 use runi_formats::plain;
 use runi_io::types::to_arrow;
-use runi_model::contract::Field;
+use runi_model::contract::{Field, PathSegment};
 use runi_model::types::DataType;
 use std::sync::Arc;
 
@@ -63,6 +63,8 @@ pub(super) enum ValueDomain {
     List(Box<ValueDomain>, u64),
     Struct(Vec<ValueDomain>),
     Map(Box<ValueDomain>, Box<ValueDomain>),
+    /// A required nested field.
+    NotNull(Box<ValueDomain>),
 }
 
 impl ValueDomain {
@@ -105,6 +107,23 @@ impl ValueDomain {
         })
     }
 
+    /// The domain of the values at `path`, in this domain of the type `ty`.
+    pub(super) fn at_path(&mut self, ty: &DataType, path: &[PathSegment]) -> Option<&mut Self> {
+        let Some((segment, rest)) = path.split_first() else {
+            return Some(self);
+        };
+
+        let part = match (self, ty, segment) {
+            (Self::NotNull(domain), ..) => return domain.at_path(ty, path),
+            (Self::List(element, _) | Self::Map(_, element), ..) => element,
+            (Self::Struct(parts), DataType::Struct(members), PathSegment::Member(name)) => {
+                parts.get_mut(members.iter().position(|(member, _)| member == name)?)?
+            }
+            _ => return None,
+        };
+        part.at_path(segment.select(ty)?, rest)
+    }
+
     /// How many different values [`ValuePick::Nth`] has.
     pub(super) fn count(&self) -> u64 {
         match self {
@@ -112,7 +131,7 @@ impl ValueDomain {
             Self::Strings(texts, _) => texts.count(),
             Self::OneOf(values) => values.len() as u64,
             Self::Bytes => 1 << 62,
-            Self::List(part, _) | Self::Map(part, _) => part.count(),
+            Self::List(part, _) | Self::Map(part, _) | Self::NotNull(part) => part.count(),
             Self::Struct(parts) => parts.iter().map(Self::count).max().unwrap_or(1),
         }
     }
@@ -125,7 +144,7 @@ impl ValueDomain {
             Self::OneOf(values) => Arc::clone(values),
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
             // The hash 0 gives the fewest items.
-            Self::List(..) | Self::Map(..) | Self::Struct(_) => {
+            Self::List(..) | Self::Map(..) | Self::Struct(_) | Self::NotNull(_) => {
                 self.values(&[ValuePick::Any(0)], ty, 0)?
             }
         })
@@ -149,6 +168,7 @@ impl ValueDomain {
                 };
                 from_integers(picks.iter().map(value), ty)?
             }
+            (Self::NotNull(domain), _) => domain.values(picks, ty, seed)?,
             (Self::Strings(texts, edges), _) => string_values(texts, edges, picks, seed)?,
             (Self::OneOf(values), _) => {
                 let at = |pick: &ValuePick| match *pick {
@@ -231,13 +251,12 @@ impl ValueDomain {
 
     /// The pick of a part with this domain, in a nested value with the pick `whole`.
     fn part(&self, whole: ValuePick, at: u64) -> ValuePick {
+        let has_value =
+            |hash: u64| matches!(self, Self::NotNull(_)) || below(derive(!hash, at), 20) > 0;
+
         match whole {
-            ValuePick::Any(hash) if below(derive(!hash, at), 20) > 0 => {
-                ValuePick::Any(derive(hash, at))
-            }
-            ValuePick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => {
-                ValuePick::Unusual(derive(hash, at))
-            }
+            ValuePick::Any(hash) if has_value(hash) => ValuePick::Any(derive(hash, at)),
+            ValuePick::Unusual(hash) if has_value(hash) => ValuePick::Unusual(derive(hash, at)),
             ValuePick::Nth(number) => ValuePick::Nth(number % self.count().max(1)),
             _ => ValuePick::Null,
         }

@@ -245,6 +245,39 @@ impl SynthPlanner<'_> {
         })
     }
 
+    /// The values of a field's type that satisfy the rules of its nested fields.
+    fn domain_of_parts(
+        &self,
+        contract: &Contract,
+        field: &Field,
+        column: &ColumnGenerator,
+    ) -> Result<ValueDomain> {
+        let mut domain = ValueDomain::of_type(&field.name, &field.ty, self.options.locale)?;
+
+        for (path, nested) in field.nested_fields() {
+            let Some(part) = domain.at_path(&field.ty, &path.0) else {
+                continue;
+            };
+
+            if nested.ty.is_ordered() || nested.ty == DataType::String {
+                let alone = Contract {
+                    fields: vec![nested.clone()],
+                    ..Contract::new(&contract.name)
+                };
+                match self.column(&alone, &nested, 1, &[]).map(|it| it.source) {
+                    Ok(ValueSource::Own(values)) => *part = values,
+                    Ok(_) | Err(GenerationFailure::Stuck { .. }) => return Err(column.stuck(0)),
+                    Err(other) => return Err(other),
+                }
+            }
+            if nested.is_required() {
+                let values = std::mem::replace(part, ValueDomain::Bytes);
+                *part = ValueDomain::NotNull(Box::new(values));
+            }
+        }
+        Ok(domain)
+    }
+
     /// The values of a field without a reference. Comparisons with constants narrow them.
     fn domain(
         &self,
@@ -302,12 +335,10 @@ impl SynthPlanner<'_> {
                 .filter(|constraint| constraint.test == ConstraintOperator::Items)
                 .filter_map(|constraint| constraint.operands.first()?.parse().ok())
                 .max();
-            return Ok(
-                match ValueDomain::of_type(&field.name, &field.ty, self.options.locale)? {
-                    ValueDomain::List(item, _) => ValueDomain::List(item, least.unwrap_or(0)),
-                    other => other,
-                },
-            );
+            return Ok(match self.domain_of_parts(contract, field, column)? {
+                ValueDomain::List(item, _) => ValueDomain::List(item, least.unwrap_or(0)),
+                other => other,
+            });
         }
 
         let of_pattern = field

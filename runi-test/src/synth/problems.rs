@@ -41,10 +41,16 @@ impl RuleRef {
                         .any(|reference| reference.column == field.name),
                 ),
             ];
+            let nested = field.nested_fields().flat_map(|(_, nested)| {
+                let rules = nested.rules.value_rules();
+                rules.map(move |(kind, _)| Self::OfField(kind, nested.name.clone()))
+            });
+
             kinds
                 .into_iter()
                 .filter(|(_, has)| *has)
                 .map(|(kind, _)| Self::OfField(kind, field.name.clone()))
+                .chain(nested)
                 .collect::<Vec<_>>()
         };
 
@@ -79,18 +85,16 @@ impl RuleRef {
                 .references
                 .retain(|reference| reference.column != *name),
             Self::OfField(kind, name) => {
-                for field in contract
-                    .fields
-                    .iter_mut()
-                    .filter(|field| field.name == *name)
-                {
+                for field in &mut contract.fields {
                     match *kind {
-                        "required" => field.rules.required = None,
-                        "enum" => field.ty = DataType::String,
-                        "range" => field.rules.range = None,
-                        "length" => field.rules.length = None,
-                        "matches" => field.rules.matches = None,
-                        _ => field.rules.format = None,
+                        "enum" if field.name == *name => field.ty = DataType::String,
+                        _ if field.name == *name => field.rules.remove(kind),
+                        _ => {}
+                    }
+                    for nested in &mut field.rules.nested {
+                        if format!("{}{}", field.name, nested.path) == *name {
+                            nested.rules.remove(kind);
+                        }
                     }
                 }
             }

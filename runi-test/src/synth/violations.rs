@@ -290,15 +290,16 @@ impl RowGenerator<'_> {
         let without = rule.removed_from(&self.contract);
         let (at, candidates) = match rule {
             RuleRef::OfField(kind, name) => {
-                let Some(at) = self
-                    .contract
-                    .fields
-                    .iter()
-                    .position(|field| field.name == *name)
-                else {
+                let fields = &self.contract.fields;
+                let contains = |field: &Field| field.nested_fields().any(|it| it.1.name == *name);
+
+                if let Some(at) = fields.iter().position(|field| field.name == *name) {
+                    (at, self.wrong_values(kind, at, &without)?)
+                } else if let Some(at) = fields.iter().position(contains) {
+                    (at, self.wrong_nested_values(kind, name, at, &without)?)
+                } else {
                     return Ok(Vec::new());
-                };
-                (at, self.wrong_values(kind, at, &without)?)
+                }
             }
             RuleRef::Titled(title) => {
                 let Some(rule) = self.contract.rules.iter().find(|rule| rule.title == *title)
@@ -411,6 +412,52 @@ impl RowGenerator<'_> {
                 ]
             }
         })
+    }
+
+    /// Lists of values of the column at `at` that may violate a rule of its nested field `name`.
+    fn wrong_nested_values(
+        &self,
+        kind: &str,
+        name: &str,
+        at: usize,
+        without: &Contract,
+    ) -> Result<Vec<ArrayRef>> {
+        let mut samples = vec![self.sample(without, &without.fields[at])?];
+
+        let nested = self.contract.fields[at].nested_fields().enumerate();
+        for (index, (_, field)) in nested.filter(|(_, (_, field))| field.name == name) {
+            // A field's name can suggest valid values, such as those of an `email`.
+            if kind == "matches" || kind == "format" && field.rules.matches.is_none() {
+                let mut column = without.fields[at].clone();
+                column.rules.nested[index].rules.matches = Some(("~+".to_owned(), None));
+                samples.push(self.sample(without, &column)?);
+            }
+
+            // Random values are rarely out of range, so invert each bound.
+            let bounds = match kind {
+                "range" => field.rules.range,
+                "length" => field.rules.length,
+                _ => None,
+            };
+            let Some(bounds) = bounds else { continue };
+
+            for (min, max) in [(None, bounds.min), (bounds.max, None)] {
+                let mut column = without.fields[at].clone();
+                let rules = &mut column.rules.nested[index].rules;
+                let inverted = (min.is_some() || max.is_some()).then_some(ValueRange {
+                    min,
+                    max,
+                    exclusive: !bounds.exclusive,
+                    on_fail: None,
+                });
+                match kind {
+                    "range" => rules.range = inverted,
+                    _ => rules.length = inverted,
+                }
+                samples.push(self.sample(without, &column)?);
+            }
+        }
+        Ok(samples)
     }
 
     /// Some valid values of a field, the boundary values first.

@@ -40,9 +40,19 @@ def build(directory, monkeypatch, *documentation):
     """Builds and compiles the project in `directory`, which becomes the current one."""
     monkeypatch.chdir(directory)
     # dbt does not know that sources need the seeds.
-    for command in (["seed"], ["build", "--exclude-resource-type", "unit_test"], ["docs", "generate", *documentation]):
+    for command in (
+        ["seed"],
+        ["build", "--exclude-resource-type", "unit_test"],
+        ["docs", "generate", *documentation],
+    ):
         result = dbtRunner().invoke(
-            [*command, "--quiet", "--no-send-anonymous-usage-stats", "--profiles-dir", "."]
+            [
+                *command,
+                "--quiet",
+                "--no-send-anonymous-usage-stats",
+                "--profiles-dir",
+                ".",
+            ]
         )
         assert result.success, result.exception or command
     # dbt keeps the file locked.
@@ -122,7 +132,9 @@ def test_imported_project_builds_the_same_tables(runi, monkeypatch, tmp_path):
     assert not problems
 
 
-def test_a_python_model_becomes_a_source_and_tables_are_compared(runi, monkeypatch, tmp_path):
+def test_a_python_model_becomes_a_source_and_tables_are_compared(
+    runi, monkeypatch, tmp_path
+):
     files = {
         "dbt_project.yml": "name: p\nprofile: p\n",
         "profiles.yml": "p:\n  target: dev\n  outputs:\n    dev: {type: duckdb, path: wh.duckdb}\n",
@@ -136,12 +148,26 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(runi, monkeypat
     build(tmp_path / "p", monkeypatch, "--no-compile")
 
     def compare():
-        command = [runi, "import", "dbt", ".", "--out", "../w", "--compare", "--format", "json"]
+        command = [
+            runi,
+            "import",
+            "dbt",
+            ".",
+            "--out",
+            "../w",
+            "--compare",
+            "--format",
+            "json",
+        ]
         report = json.loads(subprocess.run(command, capture_output=True).stdout)
         assert [cause["blocked_models"] for cause in report["causes"]] == [2]
         assert not report["comparison"]["uncompared"]
         return {
-            table["name"]: (table["rows_before"], table["added_rows"], table["changed_rows"])
+            table["name"]: (
+                table["rows_before"],
+                table["added_rows"],
+                table["changed_rows"],
+            )
             for table in report["comparison"]["datasets"]
         }
 
@@ -155,3 +181,24 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(runi, monkeypat
     feature.write_text(re.sub(r"select id.*from snake", query, feature.read_text()))
     items, halves = (compare()[name] for name in ("items", "halves"))
     assert items == (2, 0, 0) and halves == (2, 1, 2)
+
+
+def test_a_view_that_changes_between_reads_is_not_called_equal(
+    runi, monkeypatch, tmp_path
+):
+    files = {
+        "dbt_project.yml": "name: p\nprofile: p\n",
+        "profiles.yml": "p:\n  target: dev\n  outputs:\n    dev: {type: duckdb, path: wh.duckdb}\n",
+        "seeds/items.csv": "id\n1\n2\n",
+        "models/noisy.sql": "select id, random() as noise from {{ ref('items') }}",
+    }
+    Workspace(runi, tmp_path, {}).write_all(
+        {f"p/{path}": text for path, text in files.items()}
+    )
+    build(tmp_path / "p", monkeypatch, "--no-compile")
+
+    command = [runi, "import", "dbt", ".", "--out", "../w", "--compare"]
+    result = subprocess.run(command, capture_output=True, text=True)
+
+    assert result.returncode == 1
+    assert "its rows differ between two reads" in result.stdout

@@ -124,8 +124,9 @@ fn print_differences(diff: &DataDiff, shell: &Shell) {
 
     if diff.changed().next().is_some() {
         shell.note(
-            "dbt's values come first; two runs of dbt also differ where SQL uses the current time, or \
-             an order with ties",
+            "dbt's values come first. Runi computes a first load, so incremental models and snapshots \
+             lack the rows of dbt's earlier runs. Two runs of dbt also differ where SQL uses the \
+             current time, or an order with ties",
         );
     }
 }

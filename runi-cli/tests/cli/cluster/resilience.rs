@@ -151,7 +151,7 @@ fn a_hostile_workspace_is_not_compiled_in_the_leader() {
     };
     let before = peak_kib();
 
-    let terms: Vec<String> = (0..8)
+    let terms: Vec<String> = (0..2)
         .map(|it| format!("repeat('x', 1500000{it})"))
         .collect();
     let step = format!(

@@ -9,7 +9,8 @@ use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 use sqlparser::ast::{
-    BinaryOperator, CastKind, Expr, OrderByExpr, Query, Value, ValueWithSpan, VisitMut, VisitorMut,
+    BinaryOperator, CastKind, Expr, OrderByExpr, OrderByOptions, Query, Value, ValueWithSpan,
+    VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -63,6 +64,14 @@ fn step(depth: usize, c: char) -> Option<usize> {
     (depth + usize::from(c == '(')).checked_sub(usize::from(c == ')'))
 }
 
+/// The keys in a literal such as `'{items,0}'`, as the arguments `'items', '0'`.
+fn path_keys(path: &Expr) -> Option<String> {
+    let keys = text_of(path)?.strip_prefix('{')?.strip_suffix('}')?;
+    let is_plain = !keys.is_empty() && !keys.contains(['"', '\\', '$', '-']);
+    let keys = keys.split(',').map(|key| literal(key.trim()));
+    is_plain.then(|| keys.collect::<Vec<_>>().join(", "))
+}
+
 pub(super) fn text_of(expr: &Expr) -> Option<&str> {
     match expr {
         Expr::Value(ValueWithSpan {
@@ -105,17 +114,17 @@ impl QueryTranslator<'_> {
     /// Makes the warehouse's default null ordering explicit. In Runi, as in PostgreSQL and
     /// Snowflake, null sorts as the greatest value.
     pub(super) fn set_null_order(&self, keys: &mut [OrderByExpr]) {
-        for options in keys
-            .iter_mut()
-            .map(|key| &mut key.options)
-            .filter(|options| options.nulls_first.is_none())
-        {
-            options.nulls_first = match (self.dialect, options.asc) {
-                (DbtDialect::DuckDb | DbtDialect::BigQuery, Some(false)) => Some(false),
-                (DbtDialect::BigQuery, _) => Some(true),
-                _ => None,
-            };
+        for key in keys {
+            self.set_null_order_of(&mut key.options);
         }
+    }
+
+    pub(super) fn set_null_order_of(&self, options: &mut OrderByOptions) {
+        options.nulls_first = options.nulls_first.or(match (self.dialect, options.asc) {
+            (DbtDialect::DuckDb | DbtDialect::BigQuery, Some(false)) => Some(false),
+            (DbtDialect::BigQuery, _) => Some(true),
+            _ => None,
+        });
     }
 }
 
@@ -304,6 +313,15 @@ impl ExpressionRewriter<'_, '_> {
             }
             Expr::CompoundFieldAccess { .. } if self.dialect.shares_functions() => {}
             Expr::CompoundFieldAccess { .. } | Expr::JsonAccess { .. } => self.note_unverified("["),
+            Expr::SimilarTo {
+                negated,
+                expr,
+                pattern,
+                ..
+            } if self.dialect == DbtDialect::DuckDb => {
+                let not = if *negated { "not " } else { "" };
+                return Ok(Some(format!("({not}regexp_full_match({expr}, {pattern}))")));
+            }
             Expr::AtTimeZone { .. } => self.note_unverified("at time zone"),
             Expr::RLike { .. } => self.note_unverified("rlike"),
             Expr::Cast { .. } => self.note_unverified("format"),
@@ -392,6 +410,10 @@ impl ExpressionRewriter<'_, '_> {
             | Op::And
             | Op::Or => {}
             Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
+            Op::HashArrow | Op::HashLongArrow if let Some(keys) = path_keys(right) => {
+                let suffix = if *op == Op::HashArrow { "" } else { "_text" };
+                return Some(format!("json_extract_path{suffix}({left}, {keys})"));
+            }
             Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
             other => self.note_unverified(&other.to_string()),
         }
@@ -425,8 +447,8 @@ impl ExpressionRewriter<'_, '_> {
             DbtDialect::Postgres if are_integers => {
                 self.remark(
                     "/",
-                    "`/` truncates integer division; PostgreSQL does not \
-                     if one of them is a sum of `bigint`",
+                    "`/` truncates integer division; PostgreSQL does not if an operand is from \
+                     `extract`, or is a sum from another model",
                 );
                 None
             }
@@ -476,6 +498,17 @@ impl ExpressionRewriter<'_, '_> {
             self.note_unverified(&name);
             return Ok(format!("{cast}({value} as {name})"));
         };
+
+        if is_try_cast
+            && matches!(to, DataType::Date | DataType::Timestamp { .. })
+            && self.type_of(expr) == DataType::String
+        {
+            let reason = "only ISO 8601 is parsed, so a date such as `2024/01/05` becomes null";
+            self.remark(&name, reason);
+        }
+        if matches!(to, DataType::Timestamp { .. }) && name.contains('(') {
+            self.remark(&name, "the cast does not round to this precision");
+        }
 
         match &to {
             DataType::Int64 => {

@@ -1,6 +1,7 @@
 //! Rewrites calls of functions.
 
 use super::TranslationNote;
+use super::expressions::text_of;
 use super::expressions::{ExpressionRewriter, is_float, operand, raw, round_to_even};
 use crate::dbt::DbtDialect;
 use runi_model::types::DataType;
@@ -102,6 +103,13 @@ impl ExpressionRewriter<'_, '_> {
                     name = self.aggregate(name, expr);
                     if matches!(name, "concat" | "concat_ws" | "string_agg") {
                         self.as_text(expr)?;
+                        // PostgreSQL writes `t` or `f` here.
+                        if self.dialect == DbtDialect::Postgres
+                            && text_of(expr).is_none()
+                            && self.type_of(expr) == DataType::Boolean
+                        {
+                            *expr = raw(format!("left(cast({expr} as string), 1)"));
+                        }
                     }
                     args.push(expr.clone());
                 }

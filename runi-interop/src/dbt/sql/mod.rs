@@ -12,7 +12,7 @@ mod queries;
 mod types;
 
 pub(super) use layout::literal;
-pub(super) use types::data_type;
+pub(super) use types::stored_type;
 
 use super::DbtDialect;
 use runi_model::schema::{Column, Schema};

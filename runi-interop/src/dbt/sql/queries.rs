@@ -7,8 +7,8 @@ use crate::dbt::DbtDialect;
 use runi_model::schema::Schema;
 use sqlparser::ast::{
     Expr, GroupByExpr, Ident, JoinConstraint, JoinOperator, ObjectName, OrderByKind, Query, Select,
-    SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins,
-    Visit, Visitor,
+    SelectFlavor, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, TableWithJoins, Visit, Visitor, WildcardAdditionalOptions,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -145,8 +145,9 @@ impl<'t> QueryTranslator<'t> {
         let scope = self.body(&mut query.body)?;
         if let Some(order) = &mut query.order_by {
             self.rewrite(order, &scope)?;
-            if let OrderByKind::Expressions(keys) = &mut order.kind {
-                self.set_null_order(keys);
+            match &mut order.kind {
+                OrderByKind::Expressions(keys) => self.set_null_order(keys),
+                OrderByKind::All(options) => self.set_null_order_of(options),
             }
         }
         self.rewrite(&mut query.limit_clause, &RewriteScope::default())?;
@@ -203,6 +204,14 @@ impl<'t> QueryTranslator<'t> {
             self.tables(tables, &mut scope)?;
         }
 
+        if select.flavor == SelectFlavor::FromFirstNoSelect {
+            select.projection = vec![SelectItem::Wildcard(WildcardAdditionalOptions::default())];
+        }
+        select.flavor = SelectFlavor::Standard;
+        if self.dialect == DbtDialect::DuckDb {
+            number_repeated_columns(&mut select.projection, &scope);
+        }
+
         for item in &mut select.projection {
             if let SelectItem::QualifiedWildcard(
                 SelectItemQualifiedWildcardKind::ObjectName(name),
@@ -218,6 +227,14 @@ impl<'t> QueryTranslator<'t> {
                 _ => None,
             };
             self.rewrite(item, &scope)?;
+            if let SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. } =
+                item
+                && self.dialect == DbtDialect::DuckDb
+                && matches!(value, Expr::Function(it) if it.name.to_string() == "generate_series")
+            {
+                // It is a list in DuckDB, and in Runi only as an argument.
+                *value = raw(format!("coalesce({value})"));
+            }
             match (&mut *item, before) {
                 (SelectItem::ExprWithAlias { expr, alias }, _) => {
                     scope.aliases.push((alias.value.clone(), expr.clone()));
@@ -340,6 +357,9 @@ impl<'t> QueryTranslator<'t> {
                 self.generated_table(table, scope)
             }
             _ => {
+                if self.dialect == DbtDialect::DuckDb {
+                    name_series_column(table);
+                }
                 self.rewrite(table, scope)?;
                 self.generated_table(table, scope)
             }
@@ -432,6 +452,52 @@ impl<'t> QueryTranslator<'t> {
         let table: Vec<String> = table.iter().map(|part| part.value.clone()).collect();
         if self.relations.contains_key(&table) {
             column.drain(..table.len() - 1);
+        }
+    }
+}
+
+/// In DuckDB, the column of `range(3) as t` is called `range`, and not `t`.
+fn name_series_column(table: &mut TableFactor) {
+    if let TableFactor::Table {
+        name,
+        alias: Some(alias),
+        args: Some(_),
+        ..
+    } = table
+        && alias.columns.is_empty()
+        && let function @ ("generate_series" | "range") = name.to_string().as_str()
+    {
+        alias.columns.push(TableAliasColumnDef::from_name(function));
+    }
+}
+
+/// In `select *, a + 1 as a`, DuckDB calls the second column `a_1`.
+fn number_repeated_columns(items: &mut [SelectItem], scope: &RewriteScope) {
+    let mut names = BTreeSet::new();
+    for item in items {
+        let name = match item {
+            SelectItem::Wildcard(options) if options.opt_exclude.is_none() => {
+                let columns = scope.tables.iter().flat_map(|(_, schema)| schema.names());
+                names.extend(columns.map(str::to_owned));
+                continue;
+            }
+            SelectItem::ExprWithAlias { alias: name, .. }
+            | SelectItem::UnnamedExpr(Expr::Identifier(name)) => name.clone(),
+            _ => continue,
+        };
+
+        let mut alias = name.clone();
+        for number in 1.. {
+            if names.insert(alias.value.clone()) {
+                break;
+            }
+            alias.value = format!("{}_{number}", name.value);
+        }
+        if let SelectItem::ExprWithAlias { expr, .. } | SelectItem::UnnamedExpr(expr) = item
+            && alias != name
+        {
+            let expr = expr.clone();
+            *item = SelectItem::ExprWithAlias { expr, alias };
         }
     }
 }

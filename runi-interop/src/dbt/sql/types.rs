@@ -10,9 +10,14 @@ pub(super) fn timestamp(has_zone: bool) -> DataType {
     }
 }
 
+/// As [`data_type`], but only for the types that a dataset can store.
+pub(in crate::dbt) fn stored_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
+    data_type(written, dialect).filter(|ty| *ty != DataType::Interval)
+}
+
 /// Maps the name of a warehouse type to a Runi type. All integers become `int64`, because Runi does
 /// not widen them in arithmetic.
-pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
+pub(super) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
     let written = written.to_lowercase();
     if let Some(item) = written.strip_suffix("[]") {
         return Some(DataType::List(Box::new(data_type(item, dialect)?)));

@@ -6,15 +6,13 @@ use super::resolve::TypeResolver;
 use super::{DeclKind, SourceType, StructMember, bounds};
 use crate::import::MAX_DEPTH;
 use runi_lang::syntax::write;
-use runi_model::contract::{Field, FieldRules, Sensitivity};
+use runi_model::contract::{Field, FieldPath, FieldRules, NestedField, PathSegment, Sensitivity};
 use runi_model::types::DataType;
 
 /// A column, and all tags of its member.
 pub(super) struct AnnotatedColumn {
     pub(super) field: Field,
     pub(super) annotations: Vec<CodeAnnotation>,
-    /// See [`ResolvedType::has_required_parts`].
-    pub(super) has_required_parts: bool,
 }
 
 /// A converted type, and the tags that it implies.
@@ -22,10 +20,8 @@ struct ResolvedType {
     ty: DataType,
     optional: bool,
     meanings: Vec<AnnotationKind>,
-    /// The sensitivity of nested fields, which moves up to the column.
-    nested_sensitivity: Sensitivity,
-    /// Whether a nested field is required, which contracts cannot express.
-    has_required_parts: bool,
+    /// The tags of the values inside it, outermost first.
+    nested: Vec<NestedField>,
 }
 
 impl ResolvedType {
@@ -34,9 +30,13 @@ impl ResolvedType {
             ty,
             optional: false,
             meanings: Vec::new(),
-            nested_sensitivity: Sensitivity::default(),
-            has_required_parts: false,
+            nested: Vec::new(),
         }
+    }
+
+    /// The nested fields of a list or a map whose elements have this type.
+    fn into_elements(self) -> Vec<NestedField> {
+        below(&PathSegment::Elements, self.nested).collect()
     }
 }
 
@@ -104,12 +104,14 @@ impl<'a> TypeResolver<'a> {
             field.rules.required = Some(None);
         }
 
-        merge_sensitivity(&mut field.sensitivity, &resolved.nested_sensitivity);
-        Some(AnnotatedColumn {
-            field,
-            annotations,
-            has_required_parts: resolved.has_required_parts,
-        })
+        for nested in &resolved.nested {
+            if !field.sensitivity.inherit(&nested.sensitivity, None) {
+                let message = "no role may read all of its nested fields";
+                self.add_loss(at, member.range, message);
+            }
+        }
+        field.rules.nested = resolved.nested;
+        Some(AnnotatedColumn { field, annotations })
     }
 
     fn resolve_type(
@@ -120,8 +122,8 @@ impl<'a> TypeResolver<'a> {
         stack: &mut Vec<&'a str>,
         depth: usize,
     ) -> Option<ResolvedType> {
-        if depth > MAX_DEPTH {
-            self.too_large = true;
+        self.too_large |= depth > MAX_DEPTH;
+        if self.too_large {
             return None;
         }
 
@@ -146,10 +148,10 @@ impl<'a> TypeResolver<'a> {
                 let item = inner(self, source_type)?;
                 self.add_tag_losses(at, member, &item.meanings, "list items");
                 ResolvedType {
-                    ty: DataType::List(Box::new(item.ty)),
+                    ty: DataType::List(Box::new(item.ty.clone())),
                     optional: false,
                     meanings: Vec::new(),
-                    ..item
+                    nested: item.into_elements(),
                 }
             }
             SourceType::Map(key, value) => {
@@ -157,10 +159,10 @@ impl<'a> TypeResolver<'a> {
                 self.add_tag_losses(at, member, &key.meanings, "map keys");
                 self.add_tag_losses(at, member, &value.meanings, "map values");
                 ResolvedType {
-                    ty: DataType::Map(Box::new(key.ty), Box::new(value.ty)),
+                    ty: DataType::Map(Box::new(key.ty), Box::new(value.ty.clone())),
                     optional: false,
                     meanings: Vec::new(),
-                    ..value
+                    nested: value.into_elements(),
                 }
             }
             SourceType::Lossy(source_type, why) => {
@@ -262,19 +264,20 @@ impl<'a> TypeResolver<'a> {
         for mut candidate in self.resolve_name_conflicts(found) {
             candidate.depth = depth + 1;
             let Some(AnnotatedColumn {
-                field,
+                mut field,
                 annotations,
-                has_required_parts,
             }) = self.resolve_column(&candidate, stack)
             else {
                 continue;
             };
-            merge_sensitivity(&mut resolved.nested_sensitivity, &field.sensitivity);
-            resolved.has_required_parts |= has_required_parts || field.is_required();
+            let segment = PathSegment::Member(field.name.clone());
+            resolved
+                .nested
+                .extend(below(&segment, take_nested_tags(&mut field)));
 
             let mut lost: Vec<String> = lost_tags(&field)
                 .into_iter()
-                .map(|word| format!("`{word}`").replace("`the description`", "the description"))
+                .map(|word| format!("`{word}`"))
                 .collect();
             lost.extend(
                 annotations
@@ -287,7 +290,7 @@ impl<'a> TypeResolver<'a> {
             );
             if !lost.is_empty() {
                 let message = format!(
-                    "nested fields keep only their name and type; dropped: {}",
+                    "these tags apply only to columns, and are dropped: {}",
                     lost.join(", ")
                 );
                 self.add_loss(&candidate.at, candidate.member.range, message);
@@ -308,61 +311,49 @@ impl<'a> TypeResolver<'a> {
     }
 }
 
-/// The names of the tags that a nested field loses. `@required` is reported once for the whole
-/// column instead.
+/// The tags of a member and of the fields inside it, with paths that start at the member.
+fn take_nested_tags(member: &mut Field) -> Vec<NestedField> {
+    let inner = std::mem::take(&mut member.rules.nested);
+    let own = NestedField {
+        path: FieldPath::default(),
+        rules: FieldRules {
+            unique: None,
+            enumeration: None,
+            conversion: None,
+            ..member.rules.clone()
+        },
+        sensitivity: Sensitivity {
+            mask: None,
+            ..member.sensitivity.clone()
+        },
+        description: member.description.clone(),
+    };
+
+    let own = (own != NestedField::default()).then_some(own);
+    own.into_iter().chain(inner).collect()
+}
+
+/// Moves nested fields one level down.
+fn below(segment: &PathSegment, fields: Vec<NestedField>) -> impl Iterator<Item = NestedField> {
+    fields.into_iter().map(|mut field| {
+        field.path.0.insert(0, segment.clone());
+        field
+    })
+}
+
+/// The tags of a member that apply only to columns.
 fn lost_tags(field: &Field) -> Vec<&'static str> {
-    let Field {
-        rules,
-        sensitivity,
-        unit,
-        default,
-        deprecated,
-        description,
-        name: _,
-        ty: _,
-    } = field;
-    let FieldRules {
-        required: _,
-        unique,
-        range,
-        length,
-        matches,
-        format,
-        enumeration,
-        conversion,
-    } = rules;
-
     let tags = [
-        ("@unique", unique.is_some()),
-        ("@range", range.is_some()),
-        ("@length", length.is_some()),
-        ("@matches", matches.is_some()),
-        ("@format", format.is_some()),
-        ("@enum_policy", enumeration.is_some()),
-        ("@type", conversion.is_some()),
-        ("@mask", sensitivity.mask.is_some()),
-        ("@unit", unit.is_some()),
-        ("@default", default.is_some()),
-        ("@deprecated", deprecated.is_some()),
-        ("the description", !description.is_empty()),
+        ("@unique", field.rules.unique.is_some()),
+        ("@enum_policy", field.rules.enumeration.is_some()),
+        ("@type", field.rules.conversion.is_some()),
+        ("@mask", field.sensitivity.mask.is_some()),
+        ("@unit", field.unit.is_some()),
+        ("@default", field.default.is_some()),
+        ("@deprecated", field.deprecated.is_some()),
     ];
-
     tags.into_iter()
         .filter(|(_, set)| *set)
         .map(|(word, _)| word)
         .collect()
-}
-
-/// Adds the sensitivity of a nested field to its column. Masks are not propagated, since they apply
-/// only to the nested field.
-fn merge_sensitivity(up: &mut Sensitivity, part: &Sensitivity) {
-    if up.pii.is_none() {
-        up.pii.clone_from(&part.pii);
-    }
-    for role in &part.access {
-        if !up.access.contains(role) {
-            up.access.push(role.clone());
-        }
-    }
-    up.classification = up.classification.max(part.classification);
 }

@@ -123,21 +123,11 @@ impl<'a> TypeResolver<'a> {
         let mut key_columns = Vec::new();
         let mut origins = ColumnRanges::new();
         for candidate in &candidates {
-            let Some(AnnotatedColumn {
-                field,
-                annotations,
-                has_required_parts,
-            }) = self.resolve_column(candidate, &mut stack)
+            let Some(AnnotatedColumn { field, annotations }) =
+                self.resolve_column(candidate, &mut stack)
             else {
                 continue;
             };
-            if has_required_parts {
-                self.add_loss(
-                    &candidate.at,
-                    candidate.member.range,
-                    "contracts cannot require nested fields; all of them can be null",
-                );
-            }
 
             let tags = annotations
                 .iter()
@@ -178,7 +168,7 @@ impl<'a> TypeResolver<'a> {
             contract.keys.insert(0, key(key_columns, true));
         }
 
-        if self.problems.len() == before {
+        if self.problems.len() == before && !self.too_large {
             self.check(decl, &contract, &contract_tags, &origins);
         }
         contract

@@ -520,7 +520,7 @@ impl ProtobufReader {
                 if has_required_parts {
                     self.add_loss(
                         at,
-                        "contracts cannot require nested fields; all of them can be null",
+                        "`required` is dropped for nested fields; all of them can be null",
                     );
                 }
                 if message.oneofs().any(|choice| !choice.is_synthetic()) {

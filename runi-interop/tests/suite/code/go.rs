@@ -180,10 +180,7 @@ fn types_in_other_files_of_the_package_are_found() {
             "string"
         ]
     );
-    assert_eq!(
-        losses,
-        ["Order.Broken", "Order.Odd", "Order.To", "Order.Total"]
-    );
+    assert_eq!(losses, ["Order.Broken", "Order.Odd", "Order.Total"]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn losses_are_reported() {
 }
 
 #[test]
-fn fields_with_a_default_can_be_added() {
+fn defaults_of_all_types_are_imported() {
     let schema = |more: &str| {
         format!(
             r#"{{"type": "record", "name": "T", "fields": [{{"name": "id", "type": "long"}}{more}]}}"#
@@ -125,9 +125,10 @@ fn fields_with_a_default_can_be_added() {
         "{}",
         shown(&new.losses)
     );
+    // Runi does not write defaults into rows, so a source must have these fields.
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
     assert!(
-        changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F001"),
+        changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F002"),
         "{changes:?}"
     );
     // The default of an empty list or map is an Avro default, others become `runi:default`.

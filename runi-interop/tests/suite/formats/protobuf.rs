@@ -142,15 +142,10 @@ fn proto3_fields_default_to_zero() {
             (false, None)
         ]
     );
-    // New fields do not break writers, because missing values are zero.
+    // Runi does not write defaults into rows, so a source must have the required fields.
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
-    assert!(
-        changes.len() == 8
-            && changes
-                .iter()
-                .all(|change| change.rule.id == "F001" && !change.producer.breaks()),
-        "{changes:?}"
-    );
+    let rules: Vec<&str> = changes.iter().map(|change| change.rule.id).collect();
+    assert_eq!(rules, [["F002"; 5].as_slice(), &["F001"; 3]].concat());
     // Only a default of zero survives a round trip.
     let exported = write(export::ExportFormat::Protobuf, &new.contracts[..1]);
     assert_eq!(

@@ -242,6 +242,7 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
                 name: name.clone(),
                 rules: FieldRules {
                     required,
+                    nested: Vec::new(),
                     unique: (unique
                         && !matches!(
                             ty,

@@ -292,6 +292,7 @@ fn rules() -> impl Strategy<Value = FieldRules> {
                     format,
                     enumeration,
                     conversion,
+                    nested: Vec::new(),
                 }
             },
         )

@@ -81,7 +81,7 @@ fn unaligned(entry: &FormatEntry) -> UnalignedEntry {
         EntryKind::Docstring => None,
         EntryKind::Header(node) => header(node, &entry.raw),
         EntryKind::Node(node) => match node.kind() {
-            SyntaxKind::Field => match print::field(node) {
+            SyntaxKind::Field | SyntaxKind::NestedField => match print::field(node) {
                 Some(parts) => return UnalignedEntry::Field(parts),
                 None => None,
             },

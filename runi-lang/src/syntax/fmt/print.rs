@@ -94,6 +94,7 @@ pub(super) fn field(node: &SyntaxNode) -> Option<[String; 4]> {
         let text = one_line(&child)?;
         match child.kind() {
             SyntaxKind::Name => *name = text,
+            SyntaxKind::PathSegment => name.push_str(&child.text().to_string()),
             SyntaxKind::Type => *ty = text,
             SyntaxKind::Tag if description.is_empty() => {
                 if !tags.is_empty() {

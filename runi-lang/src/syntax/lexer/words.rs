@@ -114,6 +114,10 @@ const BEFORE_TYPE: [&str; 13] = [
 /// something that may follow a type.
 pub(in crate::syntax) fn begins_field(rest: &str) -> bool {
     let line = rest.split(['\n', '\r']).next().unwrap_or_default();
+    if begins_nested_field(line) {
+        return true;
+    }
+
     let (name, after) = line.split_at(word_len(line));
     let ty = after.trim_start_matches([' ', '\t']);
     let (ty, tail) = ty.split_at(word_len(ty));
@@ -128,6 +132,18 @@ pub(in crate::syntax) fn begins_field(rest: &str) -> bool {
         Some('<') => matches!(ty, "list" | "struct" | "map") && tail.starts_with('<'),
         _ => false,
     }
+}
+
+/// Whether a line begins with a path, such as `items[].sku`, and a tag or a description.
+fn begins_nested_field(line: &str) -> bool {
+    let is_path_char = |c: char| is_word_char(c) || matches!(c, '.' | '[' | ']');
+    let (path, after) = line.split_at(line.find(|c| !is_path_char(c)).unwrap_or(line.len()));
+    let tail = after.trim_start_matches([' ', '\t']);
+
+    path.starts_with(begins_word)
+        && path.contains(['.', '['])
+        && tail.len() < after.len()
+        && (tag(tail).is_some() || tail.starts_with('"'))
 }
 
 /// The length of `@name`.

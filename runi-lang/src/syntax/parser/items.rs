@@ -214,6 +214,10 @@ impl Parser<'_> {
 
     /// `name type @tag … "description"`.
     fn field(&mut self) {
+        if self.begins_path_segment(self.next_index() + 1) {
+            return self.nested_field();
+        }
+
         let word = self.next().map_or("", |token| self.token_text(token));
         let is_tag =
             positions_of(word).is_some_and(|positions| positions.contains(&TagPosition::Contract));
@@ -262,17 +266,51 @@ impl Parser<'_> {
             );
         }
 
+        self.field_tags(
+            "after the type, write tags (`@required`) and a description in double quotes",
+        );
+        self.finish();
+    }
+
+    /// Whether the token at `index` is the `.` of `.name`, or the `[` of `[]`.
+    fn begins_path_segment(&self, index: usize) -> bool {
+        let Some([first, second]) = self.tokens.get(index..index + 2) else {
+            return false;
+        };
+
+        match self.token_text(*first) {
+            "." => matches!(second.kind, SyntaxKind::Ident | SyntaxKind::DoubleQuoted),
+            "[" => self.token_text(*second) == "]",
+            _ => false,
+        }
+    }
+
+    /// `column.member[] @tag … "description"`.
+    fn nested_field(&mut self) {
+        self.start(SyntaxKind::NestedField);
+        self.wrap(SyntaxKind::Name);
+
+        while self.begins_path_segment(self.pos) {
+            self.start(SyntaxKind::PathSegment);
+            self.bump();
+            self.bump();
+            self.finish();
+        }
+
+        self.field_tags(
+            "a nested field takes its type from its column; write only tags and a description",
+        );
+        self.finish();
+    }
+
+    /// The tags and the description of a field. `help` is for any other text.
+    fn field_tags(&mut self, help: &str) {
         while let Some(token) = self.next_here() {
             match token.kind {
                 SyntaxKind::TagName => self.tag(SyntaxKind::Field),
                 SyntaxKind::DoubleQuoted => self.wrap(SyntaxKind::Description),
-                _ => self.unexpected(
-                    "unexpected text in a field",
-                    "after the type, write tags (`@required`) and a description in double quotes",
-                ),
+                _ => self.unexpected("unexpected text in a field", help),
             }
         }
-
-        self.finish();
     }
 }

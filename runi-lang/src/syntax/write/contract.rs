@@ -6,7 +6,7 @@ use super::text::{data_type, docstring, is_ident, name, quoted, value, value_wit
 use runi_model::contract::{
     AcceptedChange, Compatibility, CompatibilityHistory, Contract, ContractOwner, ContractRule,
     DriftPolicy, DuplicatePolicy, Field, FieldRules, ForeignKey, Freshness, Mask, OnFail,
-    RenamedField, Sensitivity, UniqueKey, ValueRange,
+    PathSegment, RenamedField, Sensitivity, UniqueKey, ValueRange,
 };
 use std::fmt::Write as _;
 
@@ -81,7 +81,9 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
         out.push('\n');
     }
     for field in fields {
-        let _ = writeln!(out, "  {}", field_line(at, field)?);
+        for line in field_lines(at, field)? {
+            let _ = writeln!(out, "  {line}");
+        }
     }
     if !tail.is_empty() {
         out.push('\n');
@@ -295,11 +297,35 @@ fn rule_tag(at: &str, rule: &ContractRule) -> Result<String, UnwritablePart> {
     }
 }
 
-/// The line of a field: its name, type, tags and description.
-fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
+/// The line of a field, followed by those of its nested fields.
+fn field_lines(contract: &str, field: &Field) -> Result<Vec<String>, UnwritablePart> {
+    let at = format!("{contract}.{}", field.name);
+    let column = name(&at, &field.name)?;
+    let declaration = format!("{column}  {}", data_type(&at, &field.ty)?);
+    let mut lines = vec![field_line(contract, declaration, field)?];
+
+    for (path, nested) in field.nested_fields() {
+        let mut declaration = column.clone();
+        for segment in &path.0 {
+            declaration += &match segment {
+                PathSegment::Member(member) => format!(".{}", name(&at, member)?),
+                PathSegment::Elements => segment.to_string(),
+            };
+        }
+        lines.push(field_line(contract, declaration, &nested)?);
+    }
+    Ok(lines)
+}
+
+/// The `declaration` of a field, followed by its tags and description.
+fn field_line(
+    contract: &str,
+    declaration: String,
+    field: &Field,
+) -> Result<String, UnwritablePart> {
     let Field {
         name: column,
-        ty,
+        ty: _,
         rules,
         sensitivity,
         unit,
@@ -309,7 +335,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     } = field;
 
     let at = format!("{contract}.{column}");
-    let mut parts = vec![name(&at, column)?, data_type(&at, ty)?];
+    let mut parts = vec![declaration];
 
     let FieldRules {
         required,
@@ -320,6 +346,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
         format,
         enumeration,
         conversion,
+        nested: _,
     } = rules;
     parts.extend(required.map(|on_fail| tag("required", [on_fail_arg(on_fail)])));
     if let Some(key) = unique {

@@ -31,7 +31,8 @@ pub(crate) enum ValueKind {
     Item,
 }
 
-/// A function that returns null if an argument is null.
+/// A function that returns null if an argument is null. Adjacent kernels with the same name are
+/// overloads.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(super) name: &'static str,
@@ -47,11 +48,26 @@ pub(crate) struct Kernel {
 
 impl Kernel {
     pub(crate) fn udf(&'static self) -> Arc<ScalarUDF> {
-        Arc::new(ScalarUDF::new_from_impl(KernelFunction {
-            kernel: self,
-            signature: Signature::user_defined(Volatility::Immutable),
-        }))
+        overloaded_udf(self, &[])
     }
+
+    fn accepts(&self, args: &[ArrowType]) -> bool {
+        let counts = self.parameters.len() - self.optional..=self.parameters.len();
+        let mut pairs = self.parameters.iter().zip(args);
+        counts.contains(&args.len()) && pairs.all(|(kind, ty)| kind.accepts(ty))
+    }
+}
+
+/// A function that calls the first of these kernels that accepts its arguments.
+pub(super) fn overloaded_udf(
+    kernel: &'static Kernel,
+    overloads: &'static [Kernel],
+) -> Arc<ScalarUDF> {
+    Arc::new(ScalarUDF::new_from_impl(KernelFunction {
+        kernel,
+        overloads,
+        signature: Signature::user_defined(Volatility::Immutable),
+    }))
 }
 
 /// The first `N` arguments.
@@ -65,7 +81,21 @@ pub(super) fn required<const N: usize>(args: &[ArrayRef]) -> Result<&[ArrayRef; 
 #[derive(Debug)]
 struct KernelFunction {
     kernel: &'static Kernel,
+    overloads: &'static [Kernel],
     signature: Signature,
+}
+
+impl KernelFunction {
+    fn kernel_for(&self, args: &[ArrowType]) -> Result<&'static Kernel> {
+        let mut kernels = std::iter::once(self.kernel).chain(self.overloads);
+        match kernels.find(|kernel| kernel.accepts(args)) {
+            Some(kernel) => Ok(kernel),
+            None => plan_err!(
+                "`{}` does not accept these arguments; add explicit type casts",
+                self.kernel.name
+            ),
+        }
+    }
 }
 
 impl PartialEq for KernelFunction {
@@ -123,21 +153,13 @@ impl ScalarUDFImpl for KernelFunction {
     }
 
     fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        let parameters = self.kernel.parameters;
-        let counts = parameters.len() - self.kernel.optional..=parameters.len();
-        let pairs = || parameters.iter().zip(args);
-        if !counts.contains(&args.len()) || !pairs().all(|(kind, ty)| kind.accepts(ty)) {
-            return plan_err!(
-                "`{}` does not accept these arguments; add explicit type casts",
-                self.name()
-            );
-        }
+        let pairs = self.kernel_for(args)?.parameters.iter().zip(args);
 
         let zone = args.iter().find_map(|ty| match ty {
             ArrowType::Timestamp(_, zone) => zone.clone(),
             _ => None,
         });
-        let coerced = pairs().map(|(kind, ty)| match kind {
+        let coerced = pairs.map(|(kind, ty)| match kind {
             ValueKind::List => ty.clone(),
             _ => kind.arrow_type(zone.clone()),
         });
@@ -145,7 +167,7 @@ impl ScalarUDFImpl for KernelFunction {
     }
 
     fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType> {
-        Ok(match (self.kernel.result, args.first()) {
+        Ok(match (self.kernel_for(args)?.result, args.first()) {
             (ValueKind::Item, Some(ArrowType::List(item))) => item.data_type().clone(),
             (result, _) => result.arrow_type(None),
         })
@@ -154,7 +176,8 @@ impl ScalarUDFImpl for KernelFunction {
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         let fields = args.arg_fields;
         let types: Vec<_> = fields.iter().map(|it| it.data_type().clone()).collect();
-        let nullable = self.kernel.adds_nulls || fields.iter().any(|it| it.is_nullable());
+        let nullable =
+            self.kernel_for(&types)?.adds_nulls || fields.iter().any(|it| it.is_nullable());
 
         let field = Field::new(self.name(), self.return_type(&types)?, nullable);
         Ok(Arc::new(field))
@@ -162,6 +185,10 @@ impl ScalarUDFImpl for KernelFunction {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
-        columnar((self.kernel.evaluate)(&arrays)?, all_scalar(&args))
+        let types: Vec<_> = arrays.iter().map(|it| it.data_type().clone()).collect();
+        columnar(
+            (self.kernel_for(&types)?.evaluate)(&arrays)?,
+            all_scalar(&args),
+        )
     }
 }

@@ -7,12 +7,14 @@
 //! Then run the tests with `UPDATE=1` to regenerate `docs/functions.md`.
 
 pub(crate) mod dates;
+mod encodings;
+mod epochs;
 pub(crate) mod intervals;
 mod kernel;
 mod lists;
 pub(crate) mod macros;
 pub(crate) mod numbers;
-mod text;
+pub(crate) mod text;
 pub(crate) mod units;
 
 use datafusion::common::DataFusionError;
@@ -30,6 +32,12 @@ pub(crate) enum ArgumentError {
     UnknownGroup,
     #[error("`%Z` and `%s` cannot be parsed; use `%z`, `at time zone` or `to_timestamp`")]
     UnsupportedFormat,
+    #[error("the result is out of the range of timestamps")]
+    TimestampOutOfRange,
+    #[error("the decoded text is not valid UTF-8")]
+    InvalidUtf8,
+    #[error("the bounds must be finite and differ, the count positive, and the value a number")]
+    InvalidBuckets,
 }
 
 impl From<ArgumentError> for DataFusionError {
@@ -41,10 +49,16 @@ impl From<ArgumentError> for DataFusionError {
 pub(super) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
     let kernels = [
         dates::KERNELS,
+        encodings::KERNELS,
+        epochs::KERNELS,
         intervals::KERNELS,
         lists::KERNELS,
         numbers::KERNELS,
         text::KERNELS,
     ];
-    kernels.into_iter().flatten().map(kernel::Kernel::udf)
+    kernels
+        .into_iter()
+        .flat_map(|kernels| kernels.chunk_by(|a, b| a.name == b.name))
+        .filter_map(<[_]>::split_first)
+        .map(|(first, overloads)| kernel::overloaded_udf(first, overloads))
 }

@@ -1,12 +1,24 @@
 //! Functions on numbers.
 
-use super::kernel::ValueKind::Float;
+use super::ArgumentError;
+use super::kernel::ValueKind::{Float, Integer};
 use super::kernel::{Kernel, required};
-use arrow::array::{AsArray, Float64Array};
-use arrow::datatypes::Float64Type;
+use arrow::array::{Array, ArrayRef, AsArray, Float64Array, Int64Array};
+use arrow::datatypes::{Float64Type, Int64Type};
+use datafusion::common::Result;
 use std::sync::Arc;
 
-pub(super) const KERNELS: &[Kernel] = &[RINT];
+pub(super) const KERNELS: &[Kernel] = &[
+    RINT,
+    Kernel {
+        name: "width_bucket",
+        parameters: &[Float, Float, Float, Integer],
+        optional: 0,
+        result: Integer,
+        adds_nulls: false,
+        evaluate: width_buckets,
+    },
+];
 
 /// Rounds to the nearest whole number, and a half to the even one.
 pub(crate) const RINT: Kernel = Kernel {
@@ -22,3 +34,37 @@ pub(crate) const RINT: Kernel = Kernel {
         Ok(Arc::new(rounded))
     },
 };
+
+/// See [`width_bucket`](https://www.postgresql.org/docs/current/functions-math.html).
+fn width_buckets(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let [values, starts, ends, counts] = required(args)?;
+    let floats = [values, starts, ends].map(AsArray::as_primitive::<Float64Type>);
+    let counts = counts.as_primitive::<Int64Type>();
+
+    let bucket = |row: usize| {
+        let [value, start, end] = floats.map(|floats| floats.value(row));
+        let count = counts.value(row);
+        let is_range = start != end && (end - start).is_finite();
+        if value.is_nan() || !is_range || !(1..i64::MAX).contains(&count) {
+            return Err(ArgumentError::InvalidBuckets);
+        }
+
+        // The bounds can be in descending order.
+        let (is_before, is_after) = if start < end {
+            (value < start, value >= end)
+        } else {
+            (value > start, value <= end)
+        };
+        Ok(match (is_before, is_after) {
+            (true, _) => 0,
+            (_, true) => count + 1,
+            _ => ((count as f64 * (value - start) / (end - start)) as i64).min(count - 1) + 1,
+        })
+    };
+
+    let buckets = (0..values.len()).map(|row| {
+        let has_values = args.iter().all(|arg| arg.is_valid(row));
+        has_values.then(|| bucket(row)).transpose()
+    });
+    Ok(Arc::new(buckets.collect::<Result<Int64Array, _>>()?))
+}

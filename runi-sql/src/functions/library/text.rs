@@ -3,7 +3,7 @@
 use super::ArgumentError;
 use super::kernel::ValueKind::{Integer, List, Text};
 use super::kernel::{Kernel, required};
-use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewArray, StringViewBuilder};
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
 use regex::{Captures, Regex};
@@ -55,7 +55,37 @@ pub(super) const KERNELS: &[Kernel] = &[
         adds_nulls: false,
         evaluate: split_strings,
     },
+    SLICE,
 ];
+
+/// `text[first:last]`.
+pub(crate) const SLICE: Kernel = Kernel {
+    name: "string_slice",
+    parameters: &[Text, Integer, Integer],
+    optional: 0,
+    result: Text,
+    adds_nulls: false,
+    evaluate: slices,
+};
+
+/// The characters from one position to another. Positions start at 1, and negative ones at the end.
+fn slices(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let [texts, firsts, lasts] = required(args)?;
+    let [firsts, lasts] = [firsts, lasts].map(AsArray::as_primitive::<Int64Type>);
+
+    let rows = texts.as_string_view().iter().zip(firsts).zip(lasts);
+    let slices = rows.map(|((text, first), last)| {
+        let (text, first, last) = (text?, first?, last?);
+        let length = i64::try_from(text.chars().count()).ok()?;
+        let position = |at: i64| if at < 0 { at + length + 1 } else { at };
+        let count = |at: i64| usize::try_from(at).unwrap_or(0);
+
+        let up_to_last = text.chars().take(count(position(last)));
+        let skipped = count(position(first)).saturating_sub(1);
+        Some(up_to_last.skip(skipped).collect::<String>())
+    });
+    Ok(Arc::new(slices.collect::<StringViewArray>()))
+}
 
 /// The arguments of one row.
 struct Search<'a> {

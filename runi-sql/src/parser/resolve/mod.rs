@@ -9,6 +9,7 @@ mod expressions;
 mod pivot;
 mod row_membership;
 mod scope;
+mod select_list;
 mod tables;
 
 pub(crate) use scope::Relation;
@@ -17,7 +18,7 @@ use super::corrections::written_name;
 use super::template::{Expander, Rewritten};
 use datafusion::sql::sqlparser::ast::{
     Cte, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, LimitClause, ObjectName,
-    ObjectNamePart, OrderByExpr, OrderByKind, Query, Select, SelectItem,
+    ObjectNamePart, OrderByExpr, OrderByKind, Query, Select, SelectFlavor, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, SetOperator, SetQuantifier, Spanned, Value,
     WildcardAdditionalOptions, With,
 };
@@ -107,7 +108,9 @@ impl Resolver<'_, '_> {
                 continue;
             }
 
-            let relation = Relation::unnamed(self.query(&mut cte.query)?).aliased(Some(&cte.alias));
+            let columns = self.query(&mut cte.query)?;
+            tables::complete_alias(Some(&mut cte.alias), &columns);
+            let relation = Relation::unnamed(columns).aliased(Some(&cte.alias));
             let mut outer = self.ctes.iter().take(first);
             if outer.any(|it| it.relation.name == relation.name) {
                 cte.alias.name.value = self.generate_name(&relation.name);
@@ -234,9 +237,22 @@ impl Resolver<'_, '_> {
             self.joined_tables(tables)?;
         }
 
+        // `from t` means `select * from t`.
+        if select.flavor == SelectFlavor::FromFirstNoSelect {
+            select.projection = vec![SelectItem::Wildcard(WildcardAdditionalOptions::default())];
+        }
+        select.flavor = SelectFlavor::Standard;
+
+        if let Some(scope) = self.scopes.last() {
+            select_list::add_implicit_names(select, order, scope);
+        }
+
         let mut columns = Vec::new();
         let mut aliases = Vec::new();
         for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+                select_list::unnest_series(expr);
+            }
             columns.extend(self.select_item(item, &aliases)?);
             if let SelectItem::ExprWithAlias { expr, alias } = item {
                 aliases.push((alias.value.clone(), &*expr));

@@ -79,6 +79,7 @@ impl Resolver<'_, '_> {
                 let own = self.scopes.pop_if(|_| !*lateral);
                 let columns = self.query(subquery)?;
                 self.scopes.extend(own);
+                complete_alias(alias.as_mut(), &columns);
                 Relation::unnamed(columns).aliased(alias.as_ref())
             }
             TableFactor::NestedJoin {
@@ -135,6 +136,7 @@ impl Resolver<'_, '_> {
             None => self.views.iter().find(|view| view.name == name.value),
         };
         let relation = relation.cloned().unwrap_or_default();
+        complete_alias(alias.as_mut(), &relation.columns);
         relation.aliased(alias.as_ref())
     }
 
@@ -262,6 +264,7 @@ fn function_as_unnest(table: &TableFactor) -> Option<TableFactor> {
     let args: Vec<Expr> = args.collect::<Option<_>>()?;
     let lists = match function.as_str() {
         UNNEST => args,
+        "regexp_split_to_table" => vec![call_with("regexp_split_to_array", name.span(), args)],
         known if SET_RETURNING.contains(&known) => vec![call_with(known, name.span(), args)],
         _ => return None,
     };
@@ -273,6 +276,16 @@ fn function_as_unnest(table: &TableFactor) -> Option<TableFactor> {
         with_offset_alias: None,
         with_ordinality: *with_ordinality,
     })
+}
+
+/// An alias can rename only the first columns, but the planner needs a name for each.
+pub(super) fn complete_alias(alias: Option<&mut TableAlias>, columns: &[String]) {
+    if let Some(alias) = alias.filter(|alias| !alias.columns.is_empty())
+        && let Some(rest) = columns.get(alias.columns.len()..)
+        && rest.iter().all(|name| !name.is_empty())
+    {
+        alias.columns.extend(rest.iter().map(|it| alias_column(it)));
+    }
 }
 
 fn alias_column(name: &str) -> TableAliasColumnDef {
