@@ -7,6 +7,7 @@ pub(crate) mod decimal_exponents;
 pub(crate) mod durations;
 pub(crate) mod floats;
 pub(crate) mod interval_length;
+mod interval_text;
 pub(crate) mod json;
 pub(crate) mod library;
 mod list_items;

@@ -1,6 +1,7 @@
-//! Casts dates and times to strings as PostgreSQL and DuckDB write them, and without failing. The privacy proof relies on that, but Arrow
+//! Casts dates, times and intervals to strings as PostgreSQL and DuckDB write them, and without failing. The privacy proof relies on that, but Arrow
 //! cannot format a year beyond 262,142 or a time such as `24:00:00`.
 
+use super::interval_text::interval_texts;
 use super::shared::conversion;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringViewArray};
 use arrow::compute::cast;
@@ -27,7 +28,10 @@ pub(crate) fn make_temporal_text_total(expr: Expr, schema: &DFSchema) -> Result<
 
     let is_affected = match &expr {
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
-            field.data_type().is_string() && Cycle::of(&expr.get_type(schema)?).is_some()
+            field.data_type().is_string() && {
+                let ty = expr.get_type(schema)?;
+                is_interval(&ty) || Cycle::of(&ty).is_some()
+            }
         }
         _ => false,
     };
@@ -120,7 +124,15 @@ impl Cycle {
     }
 }
 
+fn is_interval(ty: &ArrowType) -> bool {
+    matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_))
+}
+
 fn convert(values: &ArrayRef) -> Result<ArrayRef> {
+    if is_interval(values.data_type()) {
+        return interval_texts(values);
+    }
+
     let texts = iso_texts(values)?;
     if matches!(values.data_type(), ArrowType::Date32 | ArrowType::Date64) {
         return Ok(texts);

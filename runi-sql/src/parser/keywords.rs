@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
 const BLANK: Token = Token::Whitespace(Whitespace::Space);
 
 /// - `**` becomes `^`.
+/// - The trailing comma in `(values (1), (2),)` is removed.
 /// - `[not] materialized` is only a hint, and is removed.
 /// - `asof join` becomes `global join`, which the parser records in a flag that has no other use here.
 pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
@@ -22,6 +23,13 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
                     && first.span.end == second.span.start =>
             {
                 (first.token, second.token) = (Token::Caret, BLANK);
+            }
+            [row, comma, close, ..]
+                if row.token == Token::RParen
+                    && comma.token == Token::Comma
+                    && close.token == Token::RParen =>
+            {
+                comma.token = BLANK;
             }
             [first, hint, open, ..]
                 if is(first, Keyword::AS)

@@ -6,6 +6,7 @@
 //! | `lines[1].sku` | `lines[1]['sku']` |
 //! | `tags[2:]` | `tags[2:2147483647]` |
 //! | `interval '01:30:00'` | `interval '1 hours 30 minutes 0 seconds'` |
+//! | `interval '1 month - 1 day'` | `interval '1 month -1 day'` |
 //! | `array_sort(x)`, with null first | `array_sort(x, 'asc', 'nulls last')` |
 //! | `lag(x, 1, y) over w`, where `y` must be a literal of the same type | `case when lag(true, 1) over w then lag(x, 1) over w else y end` |
 
@@ -36,9 +37,10 @@ pub(super) fn to_standard_form(expr: &mut Expr) {
                 value: Value::SingleQuotedString(text),
                 ..
             }) = &mut *interval.value
-                && text.contains(':')
+                && text.contains([':', '-'])
             {
                 *text = text
+                    .replace("- ", "-")
                     .split_whitespace()
                     .map(with_units)
                     .collect::<Vec<_>>()
