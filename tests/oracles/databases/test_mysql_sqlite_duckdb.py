@@ -688,7 +688,7 @@ def test_untrusted_files(workspace, tmp_path):
         ),
     )
     workspace.fails("has a trigger", "run", "sqlite")
-    workspace.fails("view", "run", "duckdb")
+    workspace.fails("disabled", "run", "duckdb", exit=4)
 
     workspace.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
     workspace.fails("control character", "contract", "gen", "shop.duckdb", exit=4)

@@ -37,16 +37,38 @@ fn neighboring_definitions(schema: &Value, path: Option<&Path>) -> Option<Vec<Va
     };
 
     let entries = std::fs::read_dir(path.parent()?).ok()?.flatten();
-    let definitions: Vec<Value> = entries
+    let mut files: Vec<_> = entries
         .map(|entry| entry.path())
         .filter(|file| *file != path && file.is_file() && file.extension() == Some("avsc".as_ref()))
-        .filter_map(|file| read(&file))
+        .collect();
+    files.sort();
+    let mut pending: Vec<Value> = files
+        .iter()
+        .filter_map(|file| read(file))
         .filter(|definition| definition.get("name").is_some())
         .collect();
 
-    // The files can refer to each other, and to `schema`, in any order.
-    let all = definitions.iter().chain([schema]);
-    Schema::parse_list(all.map(Value::to_string)).ok()?;
+    // A union can refer to the types of its earlier branches. `Schema::parse_list` would parse the
+    // files in a random order, and then miss the types that are defined inside a record.
+    let is_valid_after = |definitions: &[Value], last: &Value| {
+        let last = last.as_array().map_or(std::slice::from_ref(last), |it| it);
+        Schema::parse(&Value::Array([definitions, last].concat())).is_ok()
+    };
+
+    let mut definitions = Vec::new();
+    while !is_valid_after(&definitions, schema) {
+        let count = definitions.len();
+        for definition in std::mem::take(&mut pending) {
+            if is_valid_after(&definitions, &definition) {
+                definitions.push(definition);
+            } else {
+                pending.push(definition);
+            }
+        }
+        if definitions.len() == count {
+            return None;
+        }
+    }
     Some(definitions)
 }
 
