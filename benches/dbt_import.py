@@ -47,6 +47,8 @@ def compare_builds(args, source):
     project, workspace = args.work / source.name, args.work / f"{source.name}-runi"
     shutil.copytree(source, project)
     build = [DBT, "build", "--full-refresh", "--threads", str(os.cpu_count())]
+    # A source can name the table of a seed, which `dbt build` would not load first.
+    measure(args.work, [DBT, "seed"], project)
     measure(args.work, build, project)
     measure(args.work, [DBT, "docs", "generate", "--no-compile"], project)
 
