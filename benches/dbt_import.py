@@ -7,7 +7,7 @@
     uv run benches/dbt_import.py --runi target/dist/runi --work benches/work [PROJECT…]
 
 A project needs its packages, and a `profiles.yml` for DuckDB. The default is `fixtures/dbt`. Both tools load the seeds, build all models and
-run all tests, in alternating rounds. dbt keeps its parse cache, and Runi its compile cache. The import must create all models.
+run all data tests, in alternating rounds. dbt keeps its parse cache, and Runi its compile cache. The import must create all models.
 
 The large project is generated: each model joins two earlier ones, and has two tests.
 """
@@ -46,7 +46,7 @@ def describe(cost):
 def compare_builds(args, source):
     project, workspace = args.work / source.name, args.work / f"{source.name}-runi"
     shutil.copytree(source, project)
-    build = [DBT, "build", "--full-refresh", "--threads", str(os.cpu_count())]
+    build = [DBT, "build", "--full-refresh", "--exclude-resource-type", "unit_test", "--threads", str(os.cpu_count())]
     # A source can name the table of a seed, which `dbt build` would not load first.
     measure(args.work, [DBT, "seed"], project)
     measure(args.work, build, project)
