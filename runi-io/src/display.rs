@@ -5,6 +5,7 @@
 
 use crate::batches::rows_containing;
 use crate::calendar::per_second;
+use crate::interval_text::{interval_texts, is_interval};
 use arrow::array::{Array, AsArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
@@ -32,12 +33,16 @@ impl From<OutOfRange> for ArrowError {
     }
 }
 
-/// Formats one value as Arrow does.
+/// Formats one value as Arrow does, and an interval as PostgreSQL does.
 ///
 /// # Errors
 /// When the value, or a part of it, cannot be formatted.
 pub fn value_to_string(array: &dyn Array, row: usize) -> Result<String, ArrowError> {
-    check_range(None, &array.slice(row, 1))?;
+    let value = array.slice(row, 1);
+    check_range(None, &value)?;
+    if is_interval(value.data_type()) {
+        return Ok(interval_texts(&value)?.iter().flatten().collect());
+    }
 
     let options = FormatOptions::new().with_display_error(false);
     let formatter = ArrayFormatter::try_new(array, &options)?;

@@ -59,6 +59,7 @@ pub mod display;
 mod error;
 pub mod floats;
 pub mod hive;
+pub mod interval_text;
 pub mod json;
 pub mod keys;
 pub mod path;

@@ -10,6 +10,7 @@ use runi_lang::syntax::write;
 use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::diagnostic::{Diagnostic, SpanTarget};
 use runi_model::ir::{
     NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SourceOrigin, UpstreamSink,
 };
@@ -53,6 +54,22 @@ pub(crate) struct StepChain {
 pub(crate) struct ChainPlan {
     pub pipeline: Pipeline,
     pub node: PipelineNode,
+    /// The traps in its last step, such as an integer division.
+    pub warnings: Vec<String>,
+}
+
+/// The warnings about the SQL of the last step in `feature`.
+fn sql_warnings(workspace: &Workspace, feature: &str) -> Vec<String> {
+    let last_step = feature.rfind("@step(").unwrap_or_default();
+    let warnings = workspace.file_diagnostics().filter(|found| {
+        let is_in_last_step = matches!(found.span.at, SpanTarget::Range(range) if usize::from(range.start()) >= last_step);
+found.code.starts_with("W02") && found.span.path == FEATURE && is_in_last_step
+    });
+    let text = |found: &Diagnostic| match &found.help {
+        Some(help) => format!("{}; {help}", found.message),
+        None => found.message.clone(),
+    };
+    warnings.map(text).collect()
 }
 
 pub(crate) fn engine() -> Arc<dyn SqlEngine> {
@@ -290,6 +307,7 @@ impl StepChain {
             &self.catalog,
         )?;
         name.clone_into(&mut plan.node.name);
+        plan.warnings = sql_warnings(&workspace, &feature);
         Ok((plan, reads))
     }
 
@@ -449,6 +467,7 @@ impl PipelineMerger {
             .map(|first| first.environment.clone())
             .unwrap_or_default();
         Ok(ChainPlan {
+            warnings: Vec::new(),
             pipeline: Pipeline {
                 nodes: self.nodes,
                 upstream_paths: self.upstream_paths,

@@ -304,7 +304,12 @@ impl ReplSession {
         let plan = self.chain.plan(&select)?;
         let (rows, record) = self.first(&plan, &select, self.limit, stop)?;
         self.current = Some((select, CatalogColumns::of(&plan.node)));
-        Ok(self.reply(rows, &record))
+
+        let mut reply = self.reply(rows, &record);
+        reply
+            .notes
+            .extend(plan.warnings.into_iter().map(ReplyNote::Warning));
+        Ok(reply)
     }
 
     pub(crate) fn first(

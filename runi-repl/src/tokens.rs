@@ -2,6 +2,7 @@
 
 use crate::error::ReplError;
 use crate::session::{is_sql, named};
+use runi_lang::syntax::text::begins_comment;
 use runi_model::sql::lexer::{Lexeme, next_lexeme};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +63,7 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
         let (kind, length) = match lexeme {
             Lexeme::Trivia => (None, text.len()),
             // Unlike SQL, the shell has `#` comments, and `$` never starts a name.
-            Lexeme::Symbol if text == "#" => (None, rest.find('\n').unwrap_or(rest.len())),
+            Lexeme::Symbol if begins_comment(rest) => (None, rest.find('\n').unwrap_or(rest.len())),
             Lexeme::Word if text.starts_with('$') => (Some(Kind::Symbol), 1),
             Lexeme::Word => (Some(Kind::Word), text.len()),
             Lexeme::Quoted if text.starts_with('"') => (Some(Kind::Name), text.len()),

@@ -226,6 +226,16 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
     match root {
         DataFusionError::SchemaError(error, _) => schema_error(error, text, range, known),
         DataFusionError::NotImplemented(message) => not_allowed(clean(message), range, UNSUPPORTED),
+        DataFusionError::Plan(message)
+            if message.starts_with("Projections require unique expression names") =>
+        {
+            SqlError {
+                kind: SqlErrorKind::Other,
+                message: "two columns without an alias would have the same name".to_owned(),
+                range,
+                help: Some("name them with `as`".to_owned()),
+            }
+        }
         // DataFusion names these functions without their casts, so two that differ only in a cast
         // have the same name.
         DataFusionError::Plan(message)

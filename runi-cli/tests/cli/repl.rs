@@ -397,3 +397,33 @@ fn a_dataset_has_the_same_name_as_in_other_commands() {
 
     assert_eq!(found, [json!([{"id": 1}]), json!([{"id": 1}])]);
 }
+
+#[test]
+fn an_integer_division_has_a_warning() {
+    repl(
+        &files(),
+        &["trades.csv"],
+        &["select id / 2 as half from trades"],
+    )
+    .exits(0)
+    .stderr_has(&["//"]);
+}
+
+#[test]
+fn a_json_path_operator_is_not_a_comment() {
+    let query = "select json('{\"a\": [7]}')\n  #>> '{a,0}' as v # a comment\n  from names limit 1";
+
+    assert_eq!(
+        results(&files(), &["names.csv"], &[query]),
+        [json!([{"v": "7"}])]
+    );
+}
+
+#[test]
+fn an_overflow_names_its_sum() {
+    let query = "select sum(9223372036854775807 - id) as total from trades";
+
+    repl(&files(), &["trades.csv"], &[query])
+        .exits(1)
+        .stderr_has(&["overflow, in `sum(9223372036854775807 - id)`"]);
+}

@@ -818,6 +818,47 @@ fn rewritten_syntax_has_exact_lineage() {
 }
 
 #[test]
+fn lambdas_rows_and_stars_keep_their_lineage() {
+    for value in [
+        "list_transform([1], lambda n: email)",
+        "[n for n in [1] if email > 'm']",
+        "[letter.upper() for letter in email.split('')]",
+        "list_filter([email], id -> id like 'a%')",
+        "to_json(trades)",
+        "columns('mail')",
+        "array(select email from trades)",
+        "array(select id from trades order by email)",
+        "format('{:>9}', email)",
+    ] {
+        let sql = format!("select {value} as x from trades");
+        let sources = lineage(&sql).concat() + &rows(&sql);
+        assert!(sources.contains("trades.email"), "{value}: {sources}");
+    }
+
+    // The parameter hides the column.
+    let hidden = lineage("select list_transform([id], lambda email: email) as x from trades");
+    assert!(!hidden[0].contains("email"), "{hidden:?}");
+
+    let matches = "select regexp_matches(email, 'a', 'g') as m, id from trades";
+    assert_eq!(rows(matches), "trades.email");
+}
+
+#[test]
+fn a_string_is_not_converted_to_a_number() {
+    for value in [
+        "coalesce(symbol, 0)",
+        "nullif(symbol, 0)",
+        "greatest(null, symbol, 1)",
+        "case symbol when 1 then 1 end",
+        "case when true then null when false then symbol else 0 end",
+        "symbol in (select lot from instruments)",
+    ] {
+        let errors = errors(&format!("select {value} as x from trades"));
+        assert_eq!(errors[0].kind, SqlErrorKind::Type, "{value}: {errors:?}");
+    }
+}
+
+#[test]
 fn lineage_follows_a_value_through_all_iterations() {
     // The email takes two iterations to reach `a`, and it decides which rows there are.
     let sql = "with recursive r(a, b, c, n) as ( \
@@ -872,6 +913,41 @@ fn rewrites_reject_what_they_would_change() {
             "differently",
         ),
         ("select random() as r, r as s from trades", "random value"),
+        (
+            "select id || 'x' as k, [k for id in ['a']] as l from trades",
+            "hides a column",
+        ),
+        (
+            "select [nothing for n in [1]] as l from trades",
+            "`nothing`",
+        ),
+        (
+            "select list_filter([1], x -> x) as l from trades",
+            "must be a condition",
+        ),
+        (
+            "select columns('nothing') from trades",
+            "must select a column",
+        ),
+        ("select printf('%e', 1) as s from trades", "not supported"),
+        ("select printf('%s %s', 1) as s from trades", "has no value"),
+        (
+            "select format('{:9999}', 1) as s from trades",
+            "not supported",
+        ),
+        (
+            "select cast('1/2/2026' as date) as d from trades",
+            "not of type",
+        ),
+        (
+            "select cast('01/02/03' as date) as d from trades",
+            "not of type",
+        ),
+        (
+            "select regexp_replace(id, '(', '') as s from trades",
+            "every row",
+        ),
+        ("select id collate \"de\" as s from trades", "collation"),
         ("select div(random(), 2) as r from trades", "random value"),
         ("select mod(quantity) as m from trades", "cannot be called"),
         (

@@ -3,12 +3,14 @@
 use super::EncodeError;
 use arrow::array::{
     Array, ArrayRef, AsArray, BooleanArray, Int64Array, LargeStringArray, StringArray,
+    StringViewArray,
 };
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, FieldRef};
 use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_io::calendar;
+use runi_io::interval_text::{interval_texts, is_interval};
 
 /// The characters that can occur in formatted numbers, booleans, dates and times.
 pub(crate) const PLAIN: &[u8] = b"0123456789+-.:TZaeflrstu";
@@ -17,6 +19,8 @@ pub(crate) const PLAIN: &[u8] = b"0123456789+-.:TZaeflrstu";
 pub(crate) enum ColumnFormatter<'a> {
     Text(&'a StringArray),
     LargeText(&'a LargeStringArray),
+    /// The texts of intervals.
+    Intervals(StringViewArray),
     /// Numbers, dates, times and bytes.
     Scalar(Option<FastFormatter<'a>>, ArrayFormatter<'a>),
     /// Lists, structs and maps.
@@ -50,6 +54,7 @@ impl<'a> ColumnFormatter<'a> {
         Ok(match column.data_type() {
             DataType::Utf8 => Self::Text(column.as_string()),
             DataType::LargeUtf8 => Self::LargeText(column.as_string()),
+            ty if is_interval(ty) => Self::Intervals(interval_texts(column)?),
             ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
             _ => Self::Scalar(
                 FastFormatter::new(column)?,
@@ -67,6 +72,7 @@ impl<'a> ColumnFormatter<'a> {
     pub(crate) fn write(&mut self, row: usize, text: &mut Vec<u8>) -> bool {
         match self {
             Self::Text(values) => text.extend_from_slice(values.value(row).as_bytes()),
+            Self::Intervals(values) => text.extend_from_slice(values.value(row).as_bytes()),
             Self::LargeText(values) => text.extend_from_slice(values.value(row).as_bytes()),
             Self::Scalar(fast, values) => {
                 if !fast.as_ref().is_some_and(|fast| fast.write(row, text)) {

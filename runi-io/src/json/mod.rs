@@ -14,6 +14,7 @@ pub use text::JsonText;
 
 use crate::batches::batch_of;
 use crate::display::check_range;
+use crate::interval_text::{interval_texts, is_interval};
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringViewArray, StructArray, make_array,
 };
@@ -288,10 +289,15 @@ impl EncoderFactory for JsonEncoderFactory {
             return Ok(Some(NullableEncoder::new(encoder, map.nulls().cloned())));
         }
 
-        if !is_json(column.data_type()) {
-            return Ok(None);
-        }
-        let texts = texts(column)?;
+        let texts = match column.data_type() {
+            ty if is_json(ty) => texts(column)?,
+            // Their text has no character that JSON escapes.
+            ty if is_interval(ty) => {
+                let quoted = |text: Option<&str>| Some(format!("\"{}\"", text?));
+                interval_texts(column)?.iter().map(quoted).collect()
+            }
+            _ => return Ok(None),
+        };
         let nulls = texts.nulls().cloned();
         Ok(Some(NullableEncoder::new(
             Box::new(RawJsonEncoder(texts)),

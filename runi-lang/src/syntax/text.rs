@@ -23,6 +23,13 @@ pub fn unquote(text: &str) -> String {
     out
 }
 
+/// Whether the text begins with a `#` that is not an operator, as in `payload #>> '{items,0}'`.
+#[must_use]
+pub fn begins_comment(text: &str) -> bool {
+    let operand = text.strip_prefix("#>>").or(text.strip_prefix("#>"));
+    text.starts_with('#') && !operand.is_some_and(|it| it.trim_start_matches(' ').starts_with('\''))
+}
+
 /// Removes the comment and the whitespace at the end of a line.
 #[must_use]
 pub fn without_comment(line: &str) -> &str {

@@ -361,7 +361,7 @@ const ACTIONS: &[(&str, &[Expected])] = &[
     ("x = date_diff('fortnight', day, day)", &[("E0204", "date_diff", "the unit is not")]),
     ("x = regexp_extract(name, '(a)', 2)", &[("E0204", "regexp_extract", "no group")]),
     ("x = regexp_extract(name, '(')", &[("E0204", "regexp_extract", "not a valid regular")]),
-    ("x = to_char(day, 'YYYY-WW')", &[("E0204", "to_char", "pattern `W`")]),
+    ("x = to_char(day, 'YYYY RM')", &[("E0204", "to_char", "pattern `RM`")]),
     ("select year(day) over () as x from c", &[("E0204", "year", "not an aggregate")]),
     ("select Ab from (select id as ab, id as \"AB\" from c)", &[("E0102", "Ab", "`Ab`")]),
 ];

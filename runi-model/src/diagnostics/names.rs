@@ -358,7 +358,7 @@ pub fn unknown_function(span: DiagnosticSpan, name: &str, known: &[String]) -> D
         diagnostic,
         &lower,
         known,
-        "see the DataFusion function reference: https://datafusion.apache.org/user-guide/sql/",
+        "`runi docs functions.md` lists all functions",
     )
 }
 

@@ -6,6 +6,7 @@
 //! order.
 
 use super::interval_sum::IntervalSum;
+use crate::execution::located::in_aggregate;
 use crate::forward::forward;
 use crate::rewrite::decimals::QUOTIENT_SCALE;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
@@ -79,7 +80,10 @@ fn narrow(values: &ArrayRef, ty: &ArrowType) -> Result<ArrayRef> {
         safe: false,
         ..CastOptions::default()
     };
-    let overflow = || ArrowError::ArithmeticOverflow("a sum does not fit its type".to_owned());
+    let overflow = || {
+        let message = "a sum does not fit its type".to_owned();
+        in_aggregate("sum", ArrowError::ArithmeticOverflow(message))
+    };
     match ty {
         // A cast would divide each value by a power of ten, which is slow for 128 bits.
         ArrowType::Int64 if *values.data_type() == ArrowType::Decimal128(38, 0) => {

@@ -24,15 +24,18 @@ use std::sync::Arc;
 
 /// Functions that accept all values of their other arguments, so that only a constant argument can
 /// make them fail in every row.
-const WITH_OPTIONS: [&str; 12] = [
+const WITH_OPTIONS: [&str; 15] = [
     "date_bin",
     "date_diff",
     "date_part",
     "date_sub",
     "digest",
     "encode",
+    "format_field",
     "regexp_extract",
     "regexp_extract_all",
+    "regexp_match_list",
+    "regexp_replace",
     "regexp_split_to_array",
     "regexp_substr",
     "split_part",

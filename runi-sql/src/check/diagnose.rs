@@ -444,7 +444,9 @@ impl Visitor for PartVisitor<'_, '_, '_> {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_expr(&mut self, _: &ast::Expr) -> ControlFlow<()> {
+    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+        // The parts of a lambda cannot be planned alone either.
+        self.queries += usize::from(matches!(expr, ast::Expr::Lambda(_)));
         if self.queries == 0 {
             self.starts.push(self.diagnosis.errors.len());
         }
@@ -452,6 +454,10 @@ impl Visitor for PartVisitor<'_, '_, '_> {
     }
 
     fn post_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+        if matches!(expr, ast::Expr::Lambda(_)) {
+            self.queries -= 1;
+            return ControlFlow::Continue(());
+        }
         if self.queries > 0
             || self
                 .starts

@@ -484,6 +484,7 @@ fn diagnose(
         text,
         input,
         starts: Vec::new(),
+        lambdas: 0,
         errors: Vec::new(),
     };
     let _ = ast.visit(&mut diagnosis);
@@ -499,6 +500,8 @@ struct ExprDiagnosis<'a> {
     input: &'a RowInput,
     /// For each enclosing expression, the number of errors before it.
     starts: Vec<usize>,
+    /// The number of enclosing lambdas, whose parts cannot be planned alone.
+    lambdas: usize,
     errors: Vec<SqlError>,
 }
 
@@ -518,7 +521,8 @@ impl<'a> ExprDiagnosis<'a> {
 impl Visitor for ExprDiagnosis<'_> {
     type Break = ();
 
-    fn pre_visit_expr(&mut self, _: &ast::Expr) -> ControlFlow<()> {
+    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+        self.lambdas += usize::from(matches!(expr, ast::Expr::Lambda(_)));
         self.starts.push(self.errors.len());
         ControlFlow::Continue(())
     }
@@ -528,7 +532,9 @@ impl Visitor for ExprDiagnosis<'_> {
             .starts
             .pop()
             .is_some_and(|start| start < self.errors.len());
-        if has_inner_error {
+        let is_in_lambda = self.lambdas > 0;
+        self.lambdas -= usize::from(matches!(expr, ast::Expr::Lambda(_)));
+        if has_inner_error || is_in_lambda {
             return ControlFlow::Continue(());
         }
         let Err(error) = self.type_of(expr) else {

@@ -512,7 +512,7 @@ impl Visitor for QueryRules<'_> {
             _ => false,
         };
         if !allowed {
-            let help = "select from sources, steps, subqueries, joins, `unnest`, `generate_series` or `range`";
+            let help = "select from sources, steps, subqueries, joins, or functions such as `unnest` and `generate_series`";
             self.errors.push(not_allowed(
                 "unsupported item in `from`",
                 self.text.known_range(factor.span()),

@@ -320,6 +320,15 @@ impl Error for LocatedError {
     }
 }
 
+/// Attributes an error to the calls of an aggregate, which has no single failing row.
+pub(crate) fn in_aggregate(name: &str, error: impl Into<DataFusionError>) -> DataFusionError {
+    let operation = FailedOperation::Call(name.to_owned());
+    DataFusionError::External(Box::new(LocatedError {
+        site: FailureSite::new(operation, Vec::new(), Arc::default()),
+        source: error.into(),
+    }))
+}
+
 /// The site of an execution error, if a wrapped operation has caused it.
 pub(super) fn failure_site(error: &DataFusionError) -> Option<FailureSite> {
     let mut causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());

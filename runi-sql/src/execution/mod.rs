@@ -11,7 +11,7 @@ mod handover;
 mod join_order;
 mod joins;
 mod lazy_columns;
-mod located;
+pub(crate) mod located;
 mod node_rule;
 mod offsets;
 mod pool;

@@ -10,7 +10,8 @@ use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
 use super::rounding_casts::keep_rounding_cast;
 use super::shared::strict_field;
-use super::temporal_text::{accept_times_without_seconds, make_temporal_text_total};
+use super::temporal_input::accept_temporal_texts;
+use super::temporal_text::make_temporal_text_total;
 use crate::planner::rewrite_expressions;
 use arrow::array::{ArrayRef, AsArray, Datum, Decimal128Array, Scalar};
 use arrow::compute::kernels::numeric;
@@ -69,7 +70,7 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
         }
         Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?
             .transform_data(|expr| accept_exponents(expr, schema))?
-            .transform_data(|expr| accept_times_without_seconds(expr, schema))?
+            .transform_data(|expr| accept_temporal_texts(expr, schema))?
             .transform_data(|expr| make_temporal_text_total(expr, schema))?
             .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),

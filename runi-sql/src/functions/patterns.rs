@@ -130,6 +130,25 @@ fn to_regex_replacement(replacement: &str) -> String {
     converted
 }
 
+/// Translates PostgreSQL's [constraint escapes](https://www.postgresql.org/docs/current/functions-matching.html#POSIX-CONSTRAINT-ESCAPES-TABLE),
+/// all of which the `regex` crate rejects.
+pub(crate) fn with_word_boundaries(pattern: &str) -> String {
+    let mut converted = String::with_capacity(pattern.len());
+    let mut chars = pattern.chars();
+    while let Some(next) = chars.next() {
+        converted.push(next);
+        match (next == '\\').then(|| chars.next()).flatten() {
+            Some('m') => converted.push_str("b{start}"),
+            Some('M') => converted.push_str("b{end}"),
+            Some('y') => converted.push('b'),
+            Some('Y') => converted.push('B'),
+            Some('Z') => converted.push('z'),
+            other => converted.extend(other),
+        }
+    }
+    converted
+}
+
 /// The groups of the first match in each text, or the whole match if the pattern has no groups.
 fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
     let (texts, patterns, flags) = match args {
@@ -174,7 +193,7 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(lists.finish()))
 }
 
-fn compile(pattern: &str, flags: &str) -> Result<Regex> {
+pub(super) fn compile(pattern: &str, flags: &str) -> Result<Regex> {
     if flags.contains('g') {
         return plan_err!("`regexp_match` returns only the first match, so it has no flag `g`");
     }

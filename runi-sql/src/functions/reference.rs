@@ -23,7 +23,16 @@ pub(crate) type Description = (Category, &'static str, &'static str);
 pub(crate) const REWRITTEN: &[Description] = &[
     (Category::Conditions, "num_nonnulls(value, …)", "The number of values that are not null."),
     (Category::Conditions, "num_nulls(value, …)", "The number of nulls."),
-    (Strings, "format(format, value, …)", "Replaces each `%s` or `{}` in a literal by the next value."),
+    (Strings, "format(format, value, …)", "Fills in the fields of a literal: `%s` and `%L` as in PostgreSQL, or `{}` and `{:>8,.2f}` as in DuckDB."),
+    (Strings, "printf(format, value, …)", "Fills in the fields of a literal, such as `%s`, `%05d` and `%.2f`."),
+    (Numbers, "to_number(text, format)", "Parses a decimal with a literal such as `'9G999D99'`."),
+    (Strings, "string_to_table(text, separator)", "One row for each part."),
+    (Patterns, "regexp_split_to_table(text, pattern)", "One row for each part between the matches."),
+    (Lists, "generate_subscripts(list, dimension)", "One row for each index."),
+    (Json, "json_array_elements_text(json)", "One row for each item of an array, as a string."),
+    (Json, "json_each(json)", "In `from`, one row with `key` and `value` for each entry."),
+    (Json, "json_each_text(json)", "As `json_each`, with the values as strings."),
+    (Json, "json_object_keys(json)", "One row for each key."),
     (Dates, "strftime(time, format)", "Formats with a literal such as `'%Y-%m-%d'`."),
     (Dates, "time_bucket(width, time)", "The local timestamp at which the bucket of a time starts."),
     (Lists, "list_aggregate(list, name)", "Applies `'sum'`, `'avg'`, `'min'`, `'max'`, `'count'`, `'first'` or `'last'` to the items."),
@@ -36,8 +45,16 @@ pub(crate) const REWRITTEN: &[Description] = &[
 /// The functions of the catalog that have no documentation of their own, or a different meaning here.
 #[rustfmt::skip]
 const DESCRIBED: &[Description] = &[
+    (Numbers, "bit_count(n)", "The number of set bits of an integer that is not negative."),
     (Numbers, "rint(x)", "Rounds to the nearest whole float, and a half to the even one."),
     (Numbers, "width_bucket(x, start, end, count)", "The number of the equal-width bucket, from 1. It is 0 or `count + 1` outside the bounds."),
+    (Strings, "hamming(a, b)", "The number of positions at which two strings of the same length differ."),
+    (Strings, "jaccard(a, b)", "The Jaccard similarity of the sets of characters."),
+    (Strings, "jaro_similarity(a, b)", "The Jaro similarity, from 0 to 1."),
+    (Strings, "jaro_winkler_similarity(a, b)", "The Jaro-Winkler similarity, from 0 to 1."),
+    (Strings, "nfc_normalize(text)", "The Unicode normalization form C."),
+    (Strings, "strip_accents(text)", "Removes the combining marks."),
+    (Strings, "to_uuid(text)", "As `cast(text as uuid)`: a string in lower case, with hyphens."),
     (Strings, "sha1(text)", "The SHA-1 hash, as hexadecimal digits."),
     (Strings, "string_slice(text, first, last)", "As `text[first:last]`. Negative positions count from the end."),
     (Strings, "url_decode(text)", "Decodes percent-encoding."),
@@ -52,21 +69,28 @@ const DESCRIBED: &[Description] = &[
     (Dates, "date_diff(unit, start, end)", "The number of boundaries of the unit between two times."),
     (Dates, "date_sub(unit, start, end)", "The number of complete units between two times."),
     (Dates, "epoch_ms(value)", "Converts a timestamp to milliseconds since 1970, or an integer back."),
+    (Dates, "justify_days(interval)", "Converts each 30 days to a month."),
+    (Dates, "justify_hours(interval)", "Converts each 24 hours to a day."),
+    (Dates, "justify_interval(interval)", "Does both, and gives all fields the same sign."),
     (Dates, "now()", "The start of the run."),
     (Dates, "strptime(text, format)", "Parses a timestamp with a format such as `'%d/%m/%Y'`."),
-    (Dates, "to_char(time, format)", "Formats with `'YYYY-MM-DD'` or `'%Y-%m-%d'`."),
+    (Dates, "to_char(value, format)", "Formats a time with `'YYYY-MM-DD'` or `'%Y-%m-%d'`, or a number with `'FM9G990D00'`."),
     (Dates, "to_date(text[, format])", "Parses a date, with a format as for `to_char`."),
     (Dates, "to_timestamp(value[, format])", "Parses a timestamp, or converts seconds since 1970."),
     (Dates, "try_strptime(text, format)", "As `strptime`, but null for invalid text."),
+    (Lists, "array_any_match(list, lambda x: condition)", "Whether an item satisfies the condition."),
+    (Lists, "array_filter(list, lambda x: condition)", "The items that satisfy the condition."),
+    (Lists, "array_transform(list, lambda x: value)", "The value for each item."),
     (Lists, "list_mode(list)", "The most frequent item."),
     (Json, "json(string)", "Parses JSON."),
-    (Json, "json_array_elements(json[, path])", "The items of an array, as a list."),
+    (Json, "json_array_elements(json[, path])", "The items of an array: rows in a select list or in `from`, and otherwise a list."),
     (Json, "json_array_length(json[, path])", "The number of items of an array."),
     (Json, "json_exists(json, path)", "Whether there is a value at the path."),
     (Json, "json_extract(json, path)", "The value at the path, as `->`."),
     (Json, "json_extract_string(json, path)", "The value at the path as a string, as `->>`."),
     (Json, "json_keys(json[, path])", "The keys of an object."),
     (Json, "json_type(json[, path])", "DuckDB's name of the type."),
+    (Json, "json_values(json[, path])", "The values of an object, or the items of an array."),
     (Json, "json_valid(string)", "Whether the string is JSON."),
     (Json, "to_json(value)", "Converts any value."),
 ];
@@ -151,6 +175,9 @@ A function that is described by SQL is replaced by that SQL, and has the types a
         for function in catalog.scalar.values() {
             add(function.name(), function.documentation(), None);
         }
+        for function in catalog.higher_order.values() {
+            add(function.name(), None, None);
+        }
         for function in catalog.aggregate.values() {
             add(
                 function.name(),
@@ -192,7 +219,12 @@ A function that is described by SQL is replaced by that SQL, and has the types a
             .aggregate
             .iter()
             .map(|(key, it)| (key.as_str(), it.name()));
-        let all = scalar.chain(aggregate).chain(ALIASES.iter().copied());
+        let higher_order = catalog.higher_order.iter();
+        let higher_order = higher_order.map(|(key, it)| (key.as_str(), it.name()));
+        let all = scalar
+            .chain(aggregate)
+            .chain(higher_order)
+            .chain(ALIASES.iter().copied());
         let own = all.filter(|(alias, target)| *target == name && *alias != name);
         own.map(|(alias, _)| alias).collect()
     }

@@ -21,7 +21,8 @@ use super::patterns::with_standard_patterns;
 use super::reference::{REWRITTEN, description, name_of};
 use super::rounding_casts::ROUNDED;
 use super::temporal_defaults::with_temporal_strings;
-use super::temporal_text::{TEMPORAL_TO_STRING, WITH_SECONDS};
+use super::temporal_input::{TO_ISO_TEXT, TO_LOCAL_TEXT};
+use super::temporal_text::TEMPORAL_TO_STRING;
 use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
 use crate::aggregates::corrected::corrected;
@@ -188,8 +189,9 @@ pub(crate) fn never_fails(name: &str) -> bool {
             ROUNDED,
             TEMPORAL_TO_STRING,
             TO_INTERVAL,
+            TO_ISO_TEXT,
+            TO_LOCAL_TEXT,
             WITHOUT_EXPONENT,
-            WITH_SECONDS,
         ]
         .contains(&name)
 }

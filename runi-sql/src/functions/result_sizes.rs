@@ -51,7 +51,7 @@ pub(crate) fn measure(name: &str) -> Option<SizeFormula> {
         "concat" | "concat_ws" | "array_concat" => SizeFormula::Sum,
         "replace" => SizeFormula::Replace,
         "regexp_replace" => SizeFormula::ReplacePattern,
-        "levenshtein" => SizeFormula::Pairs,
+        "levenshtein" | "jaro_similarity" | "jaro_winkler_similarity" => SizeFormula::Pairs,
         "lower"
         | "upper"
         | "initcap"

@@ -1,11 +1,12 @@
-//! Keeps the casts that round a decimal.
+//! Keeps the casts that can round or reject a value.
 //!
-//! DataFusion simplifies `cast(amount as bigint) = 1` to `amount = 1.00`, which is false for 1.10.
+//! DataFusion simplifies `cast(amount as bigint) = 1` to `amount = 1.00`, which is false for 1.10, and
+//! `try_cast(n as tinyint) > 0` to `n > 0`, which is true for 300.
 //! It does not look into a function call, so such a cast is wrapped in one that does nothing.
 
 use super::shared::conversion;
 use arrow::datatypes::DataType as ArrowType;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{Cast, TryCast};
 use datafusion::logical_expr::{Expr, ExprSchemable};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 pub(crate) const ROUNDED: &str = "rounded";
 
-/// Wraps `expr` if it is a cast that drops fractional digits. It must run bottom up, after type
+/// Wraps `expr` if it is a cast of a number to a type with fewer digits. It must run bottom up, after type
 /// coercion.
 pub(super) fn keep_rounding_cast(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) =
@@ -23,8 +24,8 @@ pub(super) fn keep_rounding_cast(expr: Expr, schema: &DFSchema) -> Result<Transf
     };
 
     let target = field.data_type();
-    let scales = scale(&value.get_type(schema)?).zip(scale(target));
-    if !value.any_column_refs() || scales.is_none_or(|(from, to)| from <= to) {
+    let types = ExactRange::of(&value.get_type(schema)?).zip(ExactRange::of(target));
+    if !reads_rows(value) || types.is_none_or(|(from, to)| to.contains(&from)) {
         return Ok(Transformed::no(expr));
     }
 
@@ -32,10 +33,41 @@ pub(super) fn keep_rounding_cast(expr: Expr, schema: &DFSchema) -> Result<Transf
     Ok(Transformed::yes(unchanged.call(vec![expr])))
 }
 
-/// The number of fractional digits of an exact numeric type.
-fn scale(ty: &ArrowType) -> Option<i8> {
-    match ty {
-        ArrowType::Decimal128(_, scale) => Some(*scale),
-        other => other.is_integer().then_some(0),
+fn reads_rows(value: &Expr) -> bool {
+    let is_variable = |part: &Expr| Ok(matches!(part, Expr::Column(_) | Expr::LambdaVariable(_)));
+    value.exists(is_variable).unwrap_or(true)
+}
+
+/// The values of an integer or a decimal type.
+struct ExactRange {
+    scale: i8,
+    is_signed: bool,
+    /// The largest whole number.
+    max: u128,
+}
+
+impl ExactRange {
+    fn of(ty: &ArrowType) -> Option<Self> {
+        let is_signed = !ty.is_unsigned_integer();
+        let (scale, max) = match ty {
+            ArrowType::Decimal128(precision, scale) => {
+                let digits = u32::try_from(i16::from(*precision) - i16::from(*scale)).unwrap_or(0);
+                (*scale, 10_u128.saturating_pow(digits) - 1)
+            }
+            _ if ty.is_integer() => {
+                let bits = ty.primitive_width()? * 8 - usize::from(is_signed);
+                (0, (1 << bits) - 1)
+            }
+            _ => return None,
+        };
+        Some(Self {
+            scale,
+            is_signed,
+            max,
+        })
+    }
+
+    fn contains(&self, other: &Self) -> bool {
+        self.scale >= other.scale && self.is_signed >= other.is_signed && self.max >= other.max
     }
 }

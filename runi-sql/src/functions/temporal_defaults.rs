@@ -1,10 +1,11 @@
 //! Lets `coalesce`, `greatest` and `least` combine a date or a timestamp with a string, as in
-//! `coalesce(valid_to, '9999-12-31')`.
+//! `coalesce(valid_to, '9999-12-31')`, and a series have bounds of different types.
 
 use crate::forward::forward;
-use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
 use datafusion::common::Result;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
     ColumnarValue, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature,
@@ -15,6 +16,10 @@ use std::sync::Arc;
 pub(super) fn with_temporal_strings(inner: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match inner.name() {
         "coalesce" | "greatest" | "least" => Arc::new(TemporalStrings { inner }.into()),
+        "generate_series" | "range" => {
+            let signature = Signature::user_defined(inner.signature().volatility);
+            Arc::new(MixedBounds { inner, signature }.into())
+        }
         _ => inner,
     }
 }
@@ -55,5 +60,41 @@ impl ScalarUDFImpl for TemporalStrings {
             _ => ty.clone(),
         });
         self.inner.coerce_types(&converted.collect::<Vec<_>>())
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct MixedBounds {
+    inner: Arc<ScalarUDF>,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for MixedBounds {
+    forward! {
+        to self.inner.inner();
+        fn name(&self) -> &str;
+        fn documentation(&self) -> Option<&Documentation>;
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef>;
+        fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue>;
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>> {
+        let timestamp = args
+            .iter()
+            .find(|ty| matches!(ty, ArrowType::Timestamp(..)));
+        let field = |ty: &ArrowType| {
+            let is_bound = *ty == ArrowType::Date32 || ty.is_string();
+            let ty = timestamp.filter(|_| is_bound).unwrap_or(ty);
+            Arc::new(Field::new("", ty.clone(), true))
+        };
+
+        let fields: Vec<FieldRef> = args.iter().map(field).collect();
+        let coerced = fields_with_udf(&fields, &*self.inner)?;
+        Ok(coerced.iter().map(|it| it.data_type().clone()).collect())
     }
 }

@@ -1,7 +1,6 @@
 //! Casts dates, times and intervals to strings as PostgreSQL and DuckDB write them, and without failing. The privacy proof relies on that, but Arrow
 //! cannot format a year beyond 262,142 or a time such as `24:00:00`.
 
-use super::interval_text::interval_texts;
 use super::shared::conversion;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringViewArray};
 use arrow::compute::cast;
@@ -9,13 +8,13 @@ use arrow::datatypes::{DataType as ArrowType, Int64Type};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, internal_err};
 use datafusion::logical_expr::expr::{Cast, TryCast};
-use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF};
 use runi_io::calendar::per_second;
 use runi_io::display::{out_of_range, value_to_string};
+use runi_io::interval_text::{interval_texts, is_interval};
 use std::sync::{Arc, LazyLock};
 
 pub(crate) const TEMPORAL_TO_STRING: &str = "temporal_to_string";
-pub(crate) const WITH_SECONDS: &str = "with_seconds";
 
 /// The calendar repeats after 400 years, which have this many days.
 const DAYS_PER_CYCLE: i64 = 146_097;
@@ -40,60 +39,6 @@ pub(crate) fn make_temporal_text_total(expr: Expr, schema: &DFSchema) -> Result<
     }
 
     expr.map_children(|value| Ok(Transformed::yes(FUNCTION.call(vec![value]))))
-}
-
-/// Lets a cast of a literal to a timestamp accept a time without seconds.
-pub(crate) fn accept_literal_without_seconds(expr: Expr) -> Result<Transformed<Expr>> {
-    let completed = match &expr {
-        Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })
-            if matches!(field.data_type(), ArrowType::Timestamp(..))
-                && let Expr::Literal(text, _) = &**expr =>
-        {
-            text.try_as_str().flatten().and_then(with_seconds)
-        }
-        _ => None,
-    };
-    match completed {
-        Some(text) => expr.map_children(|_| Ok(Transformed::yes(lit(text.as_str())))),
-        None => Ok(Transformed::no(expr)),
-    }
-}
-
-/// Like [`accept_literal_without_seconds`] for other strings. It must run after type coercion.
-pub(crate) fn accept_times_without_seconds(
-    expr: Expr,
-    schema: &DFSchema,
-) -> Result<Transformed<Expr>> {
-    static FUNCTION: LazyLock<ScalarUDF> =
-        LazyLock::new(|| conversion(WITH_SECONDS, ArrowType::Utf8View, add_seconds));
-
-    match &expr {
-        Expr::Cast(Cast { expr: text, field }) | Expr::TryCast(TryCast { expr: text, field })
-            if matches!(field.data_type(), ArrowType::Timestamp(..))
-                && !matches!(**text, Expr::Literal(..))
-                && text.get_type(schema)?.is_string() =>
-        {
-            expr.map_children(|text| Ok(Transformed::yes(FUNCTION.call(vec![text]))))
-        }
-        _ => Ok(Transformed::no(expr)),
-    }
-}
-
-/// `None` unless the text has the form `2026-01-05 10:00`.
-fn with_seconds(text: &str) -> Option<String> {
-    (text.len() == 16 && text.as_bytes().get(13) == Some(&b':')).then(|| format!("{text}:00"))
-}
-
-fn add_seconds(texts: &ArrayRef) -> Result<ArrayRef> {
-    let texts = cast(texts, &ArrowType::Utf8View)?;
-    let views = texts.as_string_view();
-    if views.iter().flatten().all(|it| with_seconds(it).is_none()) {
-        return Ok(texts);
-    }
-
-    let complete = |text: &str| with_seconds(text).unwrap_or_else(|| text.to_owned());
-    let completed = views.iter().map(|text| text.map(complete));
-    Ok(Arc::new(completed.collect::<StringViewArray>()))
 }
 
 /// The period after which the text of a value repeats, apart from the number at its start.
@@ -124,13 +69,9 @@ impl Cycle {
     }
 }
 
-fn is_interval(ty: &ArrowType) -> bool {
-    matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_))
-}
-
 fn convert(values: &ArrayRef) -> Result<ArrayRef> {
     if is_interval(values.data_type()) {
-        return interval_texts(values);
+        return Ok(Arc::new(interval_texts(values)?));
     }
 
     let texts = iso_texts(values)?;

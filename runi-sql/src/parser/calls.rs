@@ -1,12 +1,17 @@
 //! Rewrites the calls that a macro cannot express, because the result depends on a literal argument or
 //! on the number of arguments.
 
-use super::corrections::call;
+use super::corrections::{call, standardize};
 use super::date_formats::{format_date, parse_date, strftime};
 use super::date_parts::{extract, truncate};
+use super::formats::{format_number, format_text, parse_number, printf};
+use super::lists::collect_subquery;
 use super::macros::{expand_macro, has_aggregate_clauses, resolve_alias};
 use super::row_comparisons::balanced;
 use super::template::{Expander, Rewritten, string, string_of};
+use crate::functions::library::units::DateUnit;
+use crate::functions::local_time::AT_TIME_ZONE;
+use crate::functions::patterns::with_word_boundaries;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
     FunctionArguments, Ident, Spanned, Value,
@@ -21,6 +26,9 @@ pub(super) fn expand_call(
     resolve_alias(call);
     let name = call.name.to_string().to_lowercase();
     let span = call.name.span();
+    if let ("array", FunctionArguments::Subquery(query)) = (name.as_str(), &call.args) {
+        return collect_subquery(query, span, expander).map(Some);
+    }
     normalize_aggregate(call, &name, expander)?;
     normalize_literals(call, &name, expander)?;
     if let Some(list) = percentile_list(call, &name, expander)? {
@@ -33,9 +41,20 @@ pub(super) fn expand_call(
     let expanded = match (name.as_str(), args.as_slice()) {
         ("date_part" | "datepart", [part, time]) => extract(part, time, span, expander)?,
         ("date_trunc" | "datetrunc", [unit, time]) => truncate(unit, time, span, expander)?,
-        ("to_char", [time, format]) => format_date(time, format, span, expander)?,
+        ("to_char", [value, format]) => match format_number(value, format, span, expander)? {
+            Some(text) => Some(text),
+            None => format_date(value, format, span, expander)?,
+        },
+        ("to_number", [text, format]) => Some(parse_number(text, format, span, expander)?),
+        ("printf", [format, values @ ..]) => Some(printf(format, values, span, expander)?),
         ("to_date" | "to_timestamp", [text, format]) => {
             parse_date(&name, text, format, span, expander)?
+        }
+        ("strptime" | "try_strptime", [text, format])
+            if string_of(format).is_some_and(|it| it.contains("%z")) =>
+        {
+            let utc = call_with(&name, span, [(*text).clone(), (*format).clone()]);
+            Some(call_with(AT_TIME_ZONE, span, [utc, string("UTC")]))
         }
         ("strftime", [first, second]) => Some(strftime(first, second, span, expander)?),
         ("time_bucket", [width, time]) => Some(time_bucket(width, time, span, expander)?),
@@ -56,7 +75,7 @@ pub(super) fn expand_call(
 }
 
 /// The arguments of a call that has neither named arguments nor the clauses of an aggregate.
-fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
+pub(super) fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
     let FunctionArguments::List(list) = &call.args else {
         return None;
     };
@@ -117,7 +136,11 @@ fn normalize_aggregate(call: &mut Function, name: &str, expander: &Expander<'_>)
         let number = arg.to_string().parse::<f64>();
         number.is_ok_and(|number| (0.0..=1.0).contains(&number))
     };
-    if name == "percentile_disc" && !list.args.get(1).is_some_and(is_fraction) {
+    let is_valid = |arg: &FunctionArg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(_))) => true,
+        single => is_fraction(single),
+    };
+    if name == "percentile_disc" && !list.args.get(1).is_some_and(is_valid) {
         let help = "write `percentile_disc(0.5) within group (order by …)`";
         let message = "the percentile must be a number from 0 to 1";
         return expander.reject(call.name.span(), message, help);
@@ -134,6 +157,14 @@ fn normalize_literals(
     let FunctionArguments::List(list) = &mut call.args else {
         return Ok(());
     };
+
+    if name.starts_with("regexp_")
+        && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(pattern)))) =
+            list.args.get_mut(1)
+        && let Value::SingleQuotedString(pattern) = &mut pattern.value
+    {
+        *pattern = with_word_boundaries(pattern);
+    }
 
     match (name, list.args.as_mut_slice()) {
         ("generate_series", [_, _, _]) => {
@@ -154,11 +185,16 @@ fn normalize_literals(
         (
             "regexp_match" | "regexp_substr",
             [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(pattern))],
-        ) => match string_of(pattern) {
-            Some(text) if text.contains('.') => *pattern = string(format!("(?s){text}")),
-            Some(_) => {}
-            None => *pattern = expander.expr("'(?s)' || $p", pattern.span(), &[("p", pattern)])?,
-        },
+        )
+        | ("regexp_match_list", [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(pattern)), ..]) => {
+            match string_of(pattern) {
+                Some(text) if text.contains('.') => *pattern = string(format!("(?s){text}")),
+                Some(_) => {}
+                None => {
+                    *pattern = expander.expr("'(?s)' || $p", pattern.span(), &[("p", pattern)])?
+                }
+            }
+        }
         _ => {}
     }
     Ok(())
@@ -173,10 +209,14 @@ fn percentile_list(
     let FunctionArguments::List(list) = &call.args else {
         return Ok(None);
     };
-    let ("percentile_cont" | "quantile_cont", Some(last)) = (name, list.args.last()) else {
-        return Ok(None);
+    let position = match name {
+        "percentile_cont" | "quantile_cont" => list.args.len().saturating_sub(1),
+        "percentile_disc" => 1,
+        _ => return Ok(None),
     };
-    let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions))) = last else {
+    let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions)))) =
+        list.args.get(position)
+    else {
         return Ok(None);
     };
 
@@ -187,10 +227,11 @@ fn percentile_list(
             args: FunctionArguments::List(list),
             ..
         }) = &mut copy
-            && let Some(last) = list.args.last_mut()
+            && let Some(arg) = list.args.get_mut(position)
         {
-            *last = FunctionArg::Unnamed(FunctionArgExpr::Expr(fraction.clone()));
+            *arg = FunctionArg::Unnamed(FunctionArgExpr::Expr(fraction.clone()));
         }
+        standardize(&mut copy, expander)?;
         calls.push(copy);
     }
 
@@ -214,49 +255,19 @@ fn time_bucket(
     span: Span,
     expander: &mut Expander<'_>,
 ) -> Rewritten<Expr> {
-    if !matches!(width, Expr::Interval(_)) {
-        let help = "write a literal such as `interval '15 minutes'`, or use `date_bin`";
+    let Expr::Interval(interval) = width else {
+        let help = "write a literal such as `interval '15 minutes'`, or pass an origin";
         return expander.reject(span, "the width of `time_bucket` must be a literal", help);
-    }
+    };
 
-    let written = width.to_string().to_lowercase();
-    let template = if written.contains("mon") || written.contains("year") {
+    let written = interval.to_string();
+    let mut words = written.split(|letter: char| !letter.is_alphabetic());
+    let template = if words.any(|it| matches!(DateUnit::parse(it), Some(DateUnit::Months(_)))) {
         "date_bin($width, cast($time as timestamp), timestamp '2000-01-01')"
     } else {
         "date_bin($width, cast($time as timestamp), timestamp '2000-01-03')"
     };
     expander.expr(template, span, &[("width", width), ("time", time)])
-}
-
-/// PostgreSQL's `format('%s', x)` writes a null as nothing, and DuckDB's `format('{}', x)` returns null.
-fn format_text(
-    format: &Expr,
-    values: &[&Expr],
-    span: Span,
-    expander: &mut Expander<'_>,
-) -> Rewritten<Expr> {
-    let pieces = |marker: &str, reserved: &[char]| {
-        let pieces: Vec<&str> = string_of(format)?.split(marker).collect();
-        let is_plain = pieces.iter().all(|piece| !piece.contains(reserved));
-        (is_plain && pieces.len() == values.len() + 1).then_some(pieces)
-    };
-    let interleaved = |pieces: Vec<&str>| -> Vec<Expr> {
-        let values = values.iter().map(|value| Some((*value).clone()));
-        let pairs = pieces.into_iter().zip(values.chain([None]));
-        pairs
-            .flat_map(|(piece, value)| [Some(string(piece)), value])
-            .flatten()
-            .collect()
-    };
-
-    if let Some(pieces) = pieces("%s", &['%']) {
-        return Ok(call_with("concat", span, interleaved(pieces)));
-    }
-    if let Some(pieces) = pieces("{}", &['{', '}']) {
-        return Ok(concatenate(interleaved(pieces)));
-    }
-    let message = "the format must be a literal with one `%s` or `{}` for each value";
-    expander.reject(span, message, "use `concat`, `lpad` and `round` instead")
 }
 
 /// Joins strings with `||`.
@@ -302,7 +313,7 @@ fn json_array(items: &[&Expr], span: Span, expander: &mut Expander<'_>) -> Rewri
 }
 
 /// As in a [JSON pointer](https://www.rfc-editor.org/rfc/rfc6901), a key can also be an array index.
-fn json_path(
+pub(super) fn json_path(
     name: &str,
     json: &Expr,
     keys: &[&Expr],

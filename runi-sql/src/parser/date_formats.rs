@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Value};
 use datafusion::sql::sqlparser::tokenizer::Span;
 
 /// [PostgreSQL's patterns](https://www.postgresql.org/docs/current/functions-formatting.html), each before
-/// its prefixes. Those without a chrono specifier are not supported.
+/// its prefixes. Those without a chrono specifier are [computed](COMPUTED), or not supported.
 #[rustfmt::skip]
 const PATTERNS: &[(&str, &str)] = &[
     ("Y,YYY", ""), ("YYYY", "Y"), ("YYY", ""), ("YY", "y"), ("Y", ""),
@@ -17,9 +17,28 @@ const PATTERNS: &[(&str, &str)] = &[
     ("DAY", "A"), ("DY", "a"), ("DDD", "j"), ("DD", "d"), ("D", ""),
     ("HH24", "H"), ("HH12", "I"), ("HH", "I"), ("SSSS", ""), ("SS", "S"), ("US", "6f"),
     ("AM", "p"), ("PM", "p"), ("Q", "q"),
-    ("A.", ""), ("P.", ""), ("B.", ""), ("AD", ""), ("BC", ""), ("CC", ""), ("FF", ""), ("FX", ""),
-    ("J", ""), ("OF", ""), ("RM", ""), ("SP", ""), ("TH", ""), ("TM", ""), ("TZ", ""), ("W", ""),
+    ("A.M.", ""), ("P.M.", ""), ("A.", ""), ("P.", ""), ("B.", ""), ("AD", ""), ("BC", ""), ("CC", ""), ("FF", ""), ("FX", ""),
+    ("J", ""), ("OF", ""), ("RM", ""), ("SP", ""), ("TH", ""), ("TM", ""), ("TZ", ""), ("WW", ""), ("W", ""),
 ];
+
+/// The SQL for the numbers that chrono cannot format, and their widths.
+#[rustfmt::skip]
+const COMPUTED: &[(&str, &str, usize)] = &[
+    ("CC", "century($time)", 2),
+    ("D", "dayofweek($time) + 1", 1),
+    ("J", "date_diff('day', date '2000-01-01', $time) + 2451545", 7),
+    ("SSSS", "hour($time) * 3600 + minute($time) * 60 + second($time)", 1),
+    ("W", "(day($time) + 6) // 7", 1),
+    ("WW", "(dayofyear($time) + 6) // 7", 2),
+];
+
+/// The specifiers of names, which chrono can neither pad nor write in another case.
+const NAMES: [&str; 5] = ["A", "B", "a", "b", "p"];
+
+/// The English suffix of the number `$n`, which is a string.
+const ORDINAL_SUFFIX: &str = "case when right($n, 2) in ('11', '12', '13') then 'th' \
+    when right($n, 1) = '1' then 'st' when right($n, 1) = '2' then 'nd' \
+    when right($n, 1) = '3' then 'rd' else 'th' end";
 
 /// A part of a PostgreSQL format.
 enum FormatPart<'f> {
@@ -31,6 +50,44 @@ enum FormatPart<'f> {
         /// `false` after the prefix `FM`.
         is_padded: bool,
     },
+    /// SQL over `$time`, which can be formatted but not parsed.
+    Computed {
+        pattern: &'f str,
+        template: String,
+    },
+}
+
+impl<'f> FormatPart<'f> {
+    /// `None` if the pattern is not supported. `previous` is the number before a `TH`.
+    fn computed(pattern: &'f str, is_padded: bool, previous: Option<&Self>) -> Option<Self> {
+        let name = pattern.to_uppercase();
+        let lower_case = match name.as_str() {
+            "A.M." | "P.M." => {
+                "case when hour($time) < 12 then 'a.m.' when hour($time) >= 12 then 'p.m.' end"
+                    .to_owned()
+            }
+            "TH" => ORDINAL_SUFFIX.replace(
+                "$n",
+                &match previous? {
+                    Self::Field { specifier, .. } => format!("to_char($time, '%{specifier}')"),
+                    Self::Computed { template, .. } => template.clone(),
+                    Self::Text(_) => return None,
+                },
+            ),
+            _ => {
+                let (_, number, width) = COMPUTED.iter().find(|(known, ..)| *known == name)?;
+                let width = if is_padded { *width } else { 1 };
+                let template = format!("format_field(cast({number} as bigint), '0{width}')");
+                return Some(Self::Computed { pattern, template });
+            }
+        };
+
+        let template = match pattern == name {
+            true => format!("upper({lower_case})"),
+            false => lower_case,
+        };
+        Some(Self::Computed { pattern, template })
+    }
 }
 
 /// Fails with the first pattern that is not supported.
@@ -50,7 +107,10 @@ fn split_format(format: &str) -> Result<Vec<FormatPart<'_>>, &str> {
 
         let after_first = rest.strip_prefix(first).unwrap_or_default();
         let (part, after) = match field {
-            Some(((pattern, _), "")) => return Err(pattern),
+            Some(((pattern, after), "")) => {
+                let part = FormatPart::computed(pattern, unpadded.is_none(), parts.last());
+                (part.ok_or(pattern)?, after)
+            }
             Some(((pattern, after), specifier)) => {
                 let field = FormatPart::Field {
                     pattern,
@@ -82,7 +142,7 @@ fn postgres_format<'f>(
     };
 
     let help = "use patterns such as `'YYYY-MM-DD HH24:MI:SS'`, or a `strftime` format";
-    let is_field = |part: &FormatPart<'_>| matches!(part, FormatPart::Field { .. });
+    let is_field = |part: &FormatPart<'_>| !matches!(part, FormatPart::Text(_));
     let message = match split_format(format) {
         Ok(parts) if parts.iter().any(is_field) => return Ok(Some(parts)),
         Ok(_) => format!("the format `{format}` has no part of a date"),
@@ -104,29 +164,41 @@ pub(super) fn format_date(
 
     let mut pieces = Vec::new();
     let mut calls = 0;
-    let mut format_with = |format: String| -> Rewritten<Expr> {
+    let mut next_time = |expander: &mut Expander<'_>| {
         calls += 1;
-        let time = match calls {
-            1 => time.clone(),
-            _ => expander.duplicate(time)?,
-        };
-        Ok(call_with("to_char", span, [time, string(format)]))
+        match calls {
+            1 => Ok(time.clone()),
+            _ => expander.duplicate(time),
+        }
     };
+    let format_with = |time, format: String| call_with("to_char", span, [time, string(format)]);
 
     let mut pending = String::new();
     for part in parts {
+        let is_separate = match &part {
+            FormatPart::Text(_) => false,
+            FormatPart::Field { specifier, .. } => NAMES.contains(specifier),
+            FormatPart::Computed { .. } => true,
+        };
+        if is_separate && !pending.is_empty() {
+            pieces.push(format_with(
+                next_time(expander)?,
+                std::mem::take(&mut pending),
+            ));
+        }
+
         match part {
             FormatPart::Text(text) => pending += &text,
-            // chrono can neither pad a name nor change its case.
+            FormatPart::Computed { template, .. } => {
+                let time = next_time(expander)?;
+                pieces.push(expander.expr(&template, span, &[("time", &time)])?);
+            }
             FormatPart::Field {
                 pattern,
-                specifier: specifier @ ("A" | "B" | "a" | "b" | "p"),
+                specifier,
                 is_padded,
-            } => {
-                if !pending.is_empty() {
-                    pieces.push(format_with(std::mem::take(&mut pending))?);
-                }
-                let name = format_with(format!("%{specifier}"))?;
+            } if is_separate => {
+                let name = format_with(next_time(expander)?, format!("%{specifier}"));
                 let is_padded = is_padded && matches!(specifier, "A" | "B");
                 pieces.push(styled_name(name, pattern, is_padded, span));
             }
@@ -143,7 +215,7 @@ pub(super) fn format_date(
     }
 
     if !pending.is_empty() {
-        pieces.push(format_with(pending)?);
+        pieces.push(format_with(next_time(expander)?, pending));
     }
     Ok(Some(concatenate(pieces)))
 }
@@ -176,10 +248,19 @@ pub(super) fn parse_date(
     };
 
     let specifier = |part| match part {
-        FormatPart::Text(text) => text,
-        FormatPart::Field { specifier, .. } => format!("%{specifier}"),
+        FormatPart::Text(text) => Ok(text),
+        FormatPart::Field { specifier, .. } => Ok(format!("%{specifier}")),
+        FormatPart::Computed { pattern, .. } => {
+            let message = format!("the date pattern `{pattern}` cannot be parsed");
+            expander.reject(span, message, "remove that part with `regexp_replace`")
+        }
     };
-    let format = string(parts.into_iter().map(specifier).collect::<String>());
+    let format = string(
+        parts
+            .into_iter()
+            .map(specifier)
+            .collect::<Rewritten<String>>()?,
+    );
     let template = match function {
         "to_date" => "cast(strptime($text, $format) as date)",
         _ => "strptime($text, $format)",

@@ -2,7 +2,7 @@
 
 use super::calls::call_with;
 use super::template::{Expander, Rewritten, string, string_of};
-use crate::functions::library::units::{DateUnit, unit_name};
+use crate::functions::library::units::unit_name;
 use datafusion::sql::sqlparser::ast::{Expr, Interval, Spanned, Value};
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -55,15 +55,21 @@ pub(super) fn truncate(
         return Ok(None);
     };
 
-    let is_supported = |name: &&str| !matches!(DateUnit::parse(name), Some(DateUnit::Months(13..)));
-    match unit_name(written).filter(is_supported) {
-        Some(name) => Ok(Some(with_unit("date_trunc", name, time, span))),
+    // A century begins in a year that ends with 01.
+    let first_year = match unit_name(written) {
+        Some("decade") => "date_part('decade', $time) * 10",
+        Some("century") => "date_part('century', $time) * 100 - 99",
+        Some("millennium") => "date_part('millennium', $time) * 1000 - 999",
+        Some(name) => return Ok(Some(with_unit("date_trunc", name, time, span))),
         None => {
             let help = "use year, quarter, month, week, day, hour, minute, second, millisecond \
                         or microsecond";
-            expander.reject(span, format!("`date_trunc` has no unit `{written}`"), help)
+            return expander.reject(span, format!("`date_trunc` has no unit `{written}`"), help);
         }
-    }
+    };
+
+    let template = format!("date_trunc('year', $time) - to_years(year($time) - ({first_year}))");
+    expander.expr(&template, span, &[("time", time)]).map(Some)
 }
 
 fn with_unit(function: &str, unit: &str, time: &Expr, span: Span) -> Expr {

@@ -1,12 +1,14 @@
 //! The SQL dialect: the generic dialect of sqlparser, with the operators and type names of PostgreSQL
 //! and DuckDB, and the types of contracts.
 
+use super::calls::call_with;
+use super::lambdas::{begins_comprehension, lambda_arrow, parse_body, parse_comprehension};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, Expr, ObjectName, TimezoneInfo,
-    UnaryOperator,
+    ArrayElemTypeDef, BinaryOperator, DataType as SqlType, ExactNumberInfo, Expr, ObjectName,
+    TimezoneInfo, UnaryOperator,
 };
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -22,6 +24,9 @@ const OPERANDS_MAX: usize = 200;
 
 /// The precedence of `^`: above `*`, and below `::` and a unary minus.
 const POWER_PRECEDENCE: u8 = 45;
+
+/// The custom operator for `x between symmetric a and b`. Its right operand is `(a, b)`.
+pub(super) const BETWEEN_SYMMETRIC: &str = "between symmetric";
 
 /// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b`
 /// contains an operator), backticks do not quote, `$name` is always a parameter, and some operators
@@ -79,6 +84,10 @@ impl Dialect for RuniDialect {
             return Some(parse_list(parser, left));
         }
 
+        if let Some(parsed) = parse_range_or_list_test(parser, left).transpose() {
+            return Some(parsed);
+        }
+
         if let Some(test) = postfix_null_test(parser) {
             parser.advance_token();
             return Some(Ok(test(Box::new(left.clone()))));
@@ -105,7 +114,10 @@ impl Dialect for RuniDialect {
     /// In PostgreSQL and DuckDB, `||` and the bitwise operators have one precedence, below `+`. The
     /// operators for JSON have it in PostgreSQL.
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
-        use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
+        use Token::{
+            Ampersand, Arrow, ArrowAt, AtArrow, HashArrow, HashLongArrow, LongArrow, Pipe,
+            Question, ShiftLeft, ShiftRight, StringConcat,
+        };
         let next = parser.peek_token_ref();
         if next.token == Token::Caret {
             return Some(Ok(POWER_PRECEDENCE));
@@ -115,7 +127,18 @@ impl Dialect for RuniDialect {
         }
         matches!(
             next.token,
-            Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat
+            Ampersand
+                | Arrow
+                | ArrowAt
+                | AtArrow
+                | HashArrow
+                | HashLongArrow
+                | LongArrow
+                | Pipe
+                | Question
+                | ShiftLeft
+                | ShiftRight
+                | StringConcat
         )
         .then(|| Ok(self.prec_value(Precedence::Pipe)))
     }
@@ -193,6 +216,18 @@ impl Dialect for RuniDialect {
         true
     }
 
+    fn supports_select_wildcard_rename(&self) -> bool {
+        true
+    }
+
+    fn supports_numeric_literal_underscores(&self) -> bool {
+        true
+    }
+
+    fn support_map_literal_syntax(&self) -> bool {
+        true
+    }
+
     fn allow_extract_custom(&self) -> bool {
         true
     }
@@ -254,6 +289,19 @@ fn parse_plain_operand(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserErr
             let operand = parser.parse_subexpr(precedence).map(Box::new);
             return Some(operand.map(|expr| Expr::UnaryOp { op, expr }));
         }
+        Token::PGSquareRoot | Token::PGCubeRoot | Token::AtSign => {
+            let operator = parser.next_token();
+            let function = match operator.token {
+                Token::PGSquareRoot => "sqrt",
+                Token::PGCubeRoot => "cbrt",
+                _ => "abs",
+            };
+            let operand = parser.parse_subexpr(GenericDialect.prec_value(Precedence::Pipe));
+            return Some(operand.map(|it| call_with(function, operator.span, [it])));
+        }
+        Token::LBracket if begins_comprehension(parser) => {
+            return Some(parse_comprehension(parser));
+        }
         // A word such as `_utf8` can introduce a string.
         Token::Word(word) if word.keyword == Keyword::NoKeyword && !word.value.starts_with('_') => {
             word.to_ident(first.span)
@@ -262,11 +310,62 @@ fn parse_plain_operand(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserErr
     };
 
     parser.advance_token();
-    Some(if parser.peek_token_ref().token == Token::LParen {
-        parser.parse_function(ObjectName::from(vec![name]))
-    } else {
-        Ok(Expr::Identifier(name))
+    Some(match &parser.peek_token_ref().token {
+        Token::LParen => parser.parse_function(ObjectName::from(vec![name])),
+        arrow @ Token::CustomBinaryOperator(_) if *arrow == lambda_arrow() => {
+            parser.advance_token();
+            parse_body(parser, name)
+        }
+        _ => Ok(Expr::Identifier(name)),
     })
+}
+
+/// Parses `[not] between symmetric a and b` and `[not] in [a, b]`. `None` for other operators.
+fn parse_range_or_list_test(
+    parser: &mut Parser<'_>,
+    left: &Expr,
+) -> Result<Option<Expr>, ParserError> {
+    let negated = parser.peek_keyword(Keyword::NOT);
+    let skipped = usize::from(negated);
+    let is = |position: usize, keyword| {
+        let token = &parser.peek_nth_token_ref(skipped + position).token;
+        matches!(token, Token::Word(word) if word.keyword == keyword)
+    };
+    let is_range = is(0, Keyword::BETWEEN) && is(1, Keyword::SYMMETRIC);
+    let is_list =
+        is(0, Keyword::IN) && parser.peek_nth_token_ref(skipped + 1).token == Token::LBracket;
+    if !is_range && !is_list {
+        return Ok(None);
+    }
+
+    (0..=skipped + usize::from(is_range)).for_each(|_| parser.advance_token());
+    let left = Box::new(left.clone());
+    let precedence = GenericDialect.prec_value(Precedence::Between);
+    let first = parser.parse_subexpr(precedence)?;
+
+    let test = if is_range {
+        parser.expect_keyword(Keyword::AND)?;
+        let bounds = vec![first, parser.parse_subexpr(precedence)?];
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Custom(BETWEEN_SYMMETRIC.to_owned()),
+            right: Box::new(Expr::Tuple(bounds)),
+        }
+    } else {
+        Expr::AnyOp {
+            left,
+            compare_op: BinaryOperator::Eq,
+            right: Box::new(first),
+            is_some: false,
+        }
+    };
+    Ok(Some(match negated {
+        true => Expr::UnaryOp {
+            op: UnaryOperator::Not,
+            expr: Box::new(test),
+        },
+        false => test,
+    }))
 }
 
 /// The constructor of the test, if the next token is `isnull` or `notnull`.

@@ -3,17 +3,16 @@
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
 
-const BLANK: Token = Token::Whitespace(Whitespace::Space);
+pub(super) const BLANK: Token = Token::Whitespace(Whitespace::Space);
 
 /// - `**` becomes `^`.
 /// - The trailing comma in `(values (1), (2),)` is removed.
 /// - `[not] materialized` is only a hint, and is removed.
+/// - `member`, and a method such as `.trim()`, become ordinary names.
+/// - `trim(leading from x)` loses its `from`.
 /// - `asof join` becomes `global join`, which the parser records in a flag that has no other use here.
 pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
-    let mut significant: Vec<&mut TokenWithSpan> = tokens
-        .iter_mut()
-        .filter(|token| !matches!(token.token, Token::Whitespace(_)))
-        .collect();
+    let mut significant = without_whitespace(tokens);
 
     for start in 0..significant.len() {
         match significant.get_mut(start..).unwrap_or_default() {
@@ -45,6 +44,24 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
             {
                 (not.token, hint.token) = (BLANK, BLANK);
             }
+            [period, method, open, ..]
+                if period.token == Token::Period && open.token == Token::LParen =>
+            {
+                make_plain(method);
+            }
+            [first, next, ..] if is(first, Keyword::MEMBER) && !is(next, Keyword::OF) => {
+                make_plain(first);
+            }
+            [trim, open, side, from, ..]
+                if is(trim, Keyword::TRIM)
+                    && open.token == Token::LParen
+                    && is(from, Keyword::FROM)
+                    && [Keyword::BOTH, Keyword::LEADING, Keyword::TRAILING]
+                        .iter()
+                        .any(|keyword| is(side, *keyword)) =>
+            {
+                from.token = BLANK;
+            }
             [first, next, ..]
                 if [Keyword::JOIN, Keyword::LEFT, Keyword::INNER]
                     .iter()
@@ -52,10 +69,8 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
             {
                 if is(first, Keyword::ASOF) {
                     first.token = Token::make_keyword("GLOBAL");
-                } else if let Token::Word(word) = &mut first.token
-                    && word.keyword == Keyword::GLOBAL
-                {
-                    word.keyword = Keyword::NoKeyword;
+                } else if is(first, Keyword::GLOBAL) {
+                    make_plain(first);
                 }
             }
             _ => {}
@@ -63,6 +78,88 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
     }
 }
 
-fn is(token: &TokenWithSpan, keyword: Keyword) -> bool {
+/// Inserts `select *` into each query that has only a `from`. The parser would accept no clause after it.
+pub(super) fn add_implicit_selects(tokens: &mut Vec<TokenWithSpan>) {
+    /// The query in one pair of parentheses.
+    #[derive(Clone, Copy)]
+    enum Level {
+        /// Nothing has been read, or only a `with` clause.
+        Start {
+            has_with: bool,
+        },
+        /// The index of a leading `from` for which no `select` has been found.
+        From(usize),
+        Other,
+    }
+
+    let mut levels = vec![Level::Start { has_with: false }];
+    let mut positions = Vec::new();
+    for (index, token) in tokens.iter().enumerate() {
+        let Some(level) = levels.last_mut() else {
+            break;
+        };
+        let is_set_operator = [Keyword::UNION, Keyword::INTERSECT, Keyword::EXCEPT]
+            .iter()
+            .any(|keyword| is(token, *keyword));
+
+        match (&token.token, *level) {
+            (Token::Whitespace(_), _) => {}
+            (Token::LParen, _) => {
+                if matches!(level, Level::Start { has_with: false }) {
+                    *level = Level::Other;
+                }
+                levels.push(Level::Start { has_with: false });
+            }
+            (Token::RParen, closed) => {
+                if let Level::From(position) = closed {
+                    positions.push(position);
+                }
+                levels.pop();
+            }
+            (_, Level::From(position)) if is_set_operator => {
+                positions.push(position);
+                *level = Level::Other;
+            }
+            _ if is(token, Keyword::SELECT) => *level = Level::Other,
+            (_, Level::Start { .. }) if is(token, Keyword::FROM) => *level = Level::From(index),
+            (_, Level::Start { has_with: false }) => {
+                *level = match is(token, Keyword::WITH) {
+                    true => Level::Start { has_with: true },
+                    false => Level::Other,
+                };
+            }
+            _ => {}
+        }
+    }
+    if let Some(Level::From(position)) = levels.first() {
+        positions.push(*position);
+    }
+
+    positions.sort_unstable();
+    for position in positions.into_iter().rev() {
+        if let Some(span) = tokens.get(position).map(|from| from.span) {
+            let select = [Token::make_keyword("SELECT"), Token::Mul];
+            tokens.splice(
+                position..position,
+                select.map(|it| TokenWithSpan::new(it, span)),
+            );
+        }
+    }
+}
+
+pub(super) fn without_whitespace(tokens: &mut [TokenWithSpan]) -> Vec<&mut TokenWithSpan> {
+    let tokens = tokens.iter_mut();
+    tokens
+        .filter(|token| !matches!(token.token, Token::Whitespace(_)))
+        .collect()
+}
+
+pub(super) fn make_plain(token: &mut TokenWithSpan) {
+    if let Token::Word(word) = &mut token.token {
+        word.keyword = Keyword::NoKeyword;
+    }
+}
+
+pub(super) fn is(token: &TokenWithSpan, keyword: Keyword) -> bool {
     matches!(&token.token, Token::Word(word) if word.keyword == keyword)
 }

@@ -3,22 +3,19 @@
 use super::template::{Expander, Rewritten};
 use crate::functions::library::macros::{Macro, alias_target, macros_named};
 use crate::functions::reference::{REWRITTEN, name_of};
+use datafusion::execution::SessionStateDefaults;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, Spanned,
 };
 use runi_model::sql::{SqlError, SqlErrorKind};
+use std::sync::LazyLock;
 
-/// The aggregates that the bodies of macros call.
-const AGGREGATES: [&str; 7] = [
-    "approx_distinct",
-    "array_agg",
-    "avg",
-    "count",
-    "first_value",
-    "string_agg",
-    "sum",
-];
+/// The names of DataFusion's aggregates, which the bodies of macros can call.
+static AGGREGATES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let functions = SessionStateDefaults::default_aggregate_functions();
+    functions.iter().map(|it| it.name().to_owned()).collect()
+});
 
 /// Replaces an alias by the name of its function.
 pub(super) fn resolve_alias(function: &mut Function) {
@@ -71,7 +68,7 @@ pub(super) fn expand_macro(
     let args: Vec<_> = values.iter().map(|(name, value)| (*name, value)).collect();
 
     let body = expander.expr_with(definition.body, span, &args, |expander, part| match part {
-        Expr::Function(inner) if AGGREGATES.contains(&inner.name.to_string().as_str()) => {
+        Expr::Function(inner) if AGGREGATES.contains(&inner.name.to_string()) => {
             inherit_clauses(inner, call, list, expander)
         }
         _ => Ok(()),

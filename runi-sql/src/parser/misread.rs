@@ -2,6 +2,7 @@
 //! differently from DuckDB and PostgreSQL.
 
 use super::text::SqlText;
+use crate::functions::patterns::with_word_boundaries;
 use crate::messages::not_allowed;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned,
@@ -103,7 +104,7 @@ fn keep_backslashes(pattern: &mut Expr) {
     }) = pattern
         && text.contains('\\')
     {
-        text.insert_str(0, "()");
+        *text = format!("(){}", with_word_boundaries(text));
     }
 }
 

@@ -3,12 +3,16 @@
 mod binding;
 mod calls;
 pub(crate) mod cast_names;
+mod chaining;
 mod common_columns;
 pub(crate) mod corrections;
 mod date_formats;
 mod date_parts;
 pub(crate) mod dialect;
+mod formats;
 mod keywords;
+mod lambdas;
+mod lists;
 mod macros;
 mod misread;
 mod named_windows;

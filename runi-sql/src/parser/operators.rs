@@ -1,10 +1,15 @@
 //! Rewrites the operators and special forms that DataFusion does not plan.
 
-use super::calls::call_with;
+use super::calls::{call_with, json_path, plain_arguments};
 use super::date_parts::{computed_interval, extract};
+use super::dialect::BETWEEN_SYMMETRIC;
+use super::lists::{expand_list_literal, literal_items};
 use super::row_comparisons::{balanced, expand_row_comparison};
 use super::template::{Expander, Rewritten, string, string_of, take};
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Spanned, UnaryOperator};
+use crate::functions::patterns::with_word_boundaries;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator,
+};
 
 /// The expression that replaces `expr`, if any.
 pub(super) fn expand_operator(
@@ -15,16 +20,34 @@ pub(super) fn expand_operator(
         return Ok(Some(comparison));
     }
 
+    if let Some(list) = expand_list_literal(expr) {
+        return Ok(Some(list));
+    }
+
     match expr {
-        Expr::BinaryOp { left, op, right } => {
-            let function = match op {
-                BinaryOperator::BitwiseXor => "power",
-                BinaryOperator::PGOverlap => "array_has_any",
-                BinaryOperator::PGStartsWith => "starts_with",
-                _ => return Ok(None),
+        Expr::BinaryOp { left, op, right } => expand_binary(left, op, right, expander),
+        Expr::Collate { expr, collation } => {
+            let name = collation.to_string().trim_matches('"').to_lowercase();
+            if ["c", "posix", "ucs_basic", "binary"].contains(&name.as_str()) {
+                return Ok(Some(take(expr)));
+            }
+            let help = "strings are compared by code point; use `lower` and `strip_accents`";
+            let message = format!("the collation {collation} is not supported");
+            expander.reject(collation.span(), message, help)
+        }
+        Expr::Cast {
+            kind,
+            expr: text,
+            data_type: DataType::Uuid,
+            ..
+        } => {
+            let template = match kind {
+                CastKind::Cast | CastKind::DoubleColon => "to_uuid($text)",
+                CastKind::TryCast | CastKind::SafeCast => "try_to_uuid($text)",
             };
-            let span = right.span();
-            Ok(Some(call_with(function, span, [take(left), take(right)])))
+            expander
+                .expr(template, text.span(), &[("text", text)])
+                .map(Some)
         }
         Expr::UnaryOp {
             op: UnaryOperator::BitwiseNot,
@@ -39,7 +62,7 @@ pub(super) fn expand_operator(
             extract(&part, time, time.span(), expander)
         }
         Expr::Interval(interval) => computed_interval(interval, expander),
-        Expr::Like { any: true, .. } | Expr::ILike { any: true, .. } => like_any(expr, expander),
+        Expr::Like { .. } | Expr::ILike { .. } => quantified_like(expr, expander),
         Expr::SimilarTo { .. } => similar_to(expr, expander).map(Some),
         Expr::Substring {
             expr: text,
@@ -51,7 +74,7 @@ pub(super) fn expand_operator(
             let Some(regex) = string_of(pattern).filter(|it| it.parse::<i64>().is_err()) else {
                 return Ok(None);
             };
-            let template = match regex::Regex::new(regex) {
+            let template = match regex::Regex::new(&with_word_boundaries(regex)) {
                 Ok(regex) if regex.captures_len() > 1 => "regexp_match($text, $pattern)[1]",
                 _ => "regexp_substr($text, $pattern)",
             };
@@ -62,40 +85,133 @@ pub(super) fn expand_operator(
     }
 }
 
-/// Rewrites `text like any (array[a, b])` to `text like a or text like b`.
-fn like_any(expr: &Expr, expander: &mut Expander<'_>) -> Rewritten<Option<Expr>> {
-    let (operator, negated, text, patterns) = match expr {
-        Expr::Like {
-            negated,
-            expr,
-            pattern,
-            escape_char: None,
-            ..
-        } => ("like", negated, expr, pattern),
-        Expr::ILike {
-            negated,
-            expr,
-            pattern,
-            escape_char: None,
-            ..
-        } => ("ilike", negated, expr, pattern),
+fn expand_binary(
+    left: &mut Expr,
+    op: &BinaryOperator,
+    right: &mut Expr,
+    expander: &mut Expander<'_>,
+) -> Rewritten<Option<Expr>> {
+    let function = match op {
+        BinaryOperator::BitwiseXor => "power",
+        BinaryOperator::PGOverlap => "array_has_any",
+        BinaryOperator::PGStartsWith => "starts_with",
+        BinaryOperator::HashArrow => "json_extract_path",
+        BinaryOperator::HashLongArrow => "json_extract_path_text",
+        BinaryOperator::Question => {
+            let args = [("json", &*left), ("key", &*right)];
+            return expander
+                .expr("jsonb_exists($json, $key)", right.span(), &args)
+                .map(Some);
+        }
+        BinaryOperator::Overlaps => return overlaps(left, right, expander).map(Some),
+        BinaryOperator::Custom(name) if name == BETWEEN_SYMMETRIC => {
+            let Some([a, b]) = pair(right) else {
+                return Ok(None);
+            };
+            let template = "($x between $a and $b or $x between $b and $a)";
+            let args = [("x", &*left), ("a", a), ("b", b)];
+            return expander.expr(template, right.span(), &args).map(Some);
+        }
         _ => return Ok(None),
     };
-    let Expr::Nested(patterns) = &**patterns else {
-        return Ok(None);
+
+    let span = right.span();
+    if !matches!(
+        op,
+        BinaryOperator::HashArrow | BinaryOperator::HashLongArrow
+    ) {
+        return Ok(Some(call_with(function, span, [take(left), take(right)])));
+    }
+    let Some(keys) = literal_items(right) else {
+        let message = format!("the path after `{op}` must be a literal such as `'{{items,0}}'`");
+        return expander.reject(span, message, "use `->` and `->>` for computed keys");
     };
-    let Expr::Array(patterns) = &**patterns else {
+    let keys: Vec<&Expr> = keys.iter().collect();
+    json_path(function, left, &keys, span, expander).map(Some)
+}
+
+fn pair(tuple: &Expr) -> Option<&[Expr; 2]> {
+    match tuple {
+        Expr::Tuple(parts) => parts.as_slice().try_into().ok(),
+        _ => None,
+    }
+}
+
+/// [`OVERLAPS`](https://www.postgresql.org/docs/current/functions-datetime.html) of half-open periods. The
+/// bounds can be in either order, and a null one is an unknown end.
+fn overlaps(left: &Expr, right: &Expr, expander: &mut Expander<'_>) -> Rewritten<Expr> {
+    let span = right.span();
+    let mut period = |tuple: &Expr| -> Rewritten<[Expr; 2]> {
+        let Some([start, end]) = pair(tuple) else {
+            let help = "write `(start, end) overlaps (start, end)`";
+            return expander.reject(span, "`overlaps` compares two periods", help);
+        };
+
+        let end = match end {
+            Expr::Interval(_) => expander.expr("$a + $b", span, &[("a", start), ("b", end)])?,
+            _ => end.clone(),
+        };
+        let args = [("a", start), ("b", &end)];
+        let last = "case when $a <= $b then $b when $a > $b then $a end";
+        Ok([
+            expander.expr("least($a, $b)", span, &args)?,
+            expander.expr(last, span, &args)?,
+        ])
+    };
+
+    let ([s1, e1], [s2, e2]) = (period(left)?, period(right)?);
+    let template = "case when $s1 > $s2 then $s1 < $e2 or $e1 < $e2 \
+                    when $s1 < $s2 then $s2 < $e1 or $e2 < $e1 \
+                    when $s1 = $s2 then $e1 = $e2 or $e1 <> $e2 end";
+    let args = [("s1", &s1), ("e1", &e1), ("s2", &s2), ("e2", &e2)];
+    expander.expr(template, span, &args)
+}
+
+/// Rewrites `text like any (array[a, b])` to `text like a or text like b`, and `all` with `and`.
+fn quantified_like(expr: &Expr, expander: &mut Expander<'_>) -> Rewritten<Option<Expr>> {
+    let (Expr::Like {
+        negated,
+        any,
+        expr: text,
+        pattern,
+        escape_char: None,
+    }
+    | Expr::ILike {
+        negated,
+        any,
+        expr: text,
+        pattern,
+        escape_char: None,
+    }) = expr
+    else {
         return Ok(None);
     };
 
+    let (patterns, connective) = match &**pattern {
+        Expr::Nested(list) if *any => (Some(&**list), BinaryOperator::Or),
+        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("all") => {
+            let list = plain_arguments(call).and_then(|args| args.first().copied());
+            (list, BinaryOperator::And)
+        }
+        _ => return Ok(None),
+    };
+    let patterns = match patterns {
+        Some(Expr::Array(patterns)) => Some(patterns.elem.clone()),
+        other => other.and_then(literal_items),
+    };
+
     let not = if *negated { "not" } else { "" };
+    let operator = match expr {
+        Expr::Like { .. } => "like",
+        _ => "ilike",
+    };
     let template = format!("$text {not} {operator} $pattern");
     let mut tests = Vec::new();
-    for pattern in &patterns.elem {
+    for pattern in &patterns.unwrap_or_default() {
         let args = [("text", &expander.duplicate(text)?), ("pattern", pattern)];
         tests.push(expander.expr(&template, pattern.span(), &args)?);
     }
-    Ok(balanced(tests, &BinaryOperator::Or).map(|any| Expr::Nested(Box::new(any))))
+    Ok(balanced(tests, &connective).map(|all| Expr::Nested(Box::new(all))))
 }
 
 /// DataFusion would read the pattern as a regular expression that can match any part of the text.

@@ -6,12 +6,14 @@
 //!   called ambiguous if the subquery has it twice.
 
 use super::corrections::written_name;
+use super::template::take;
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{Ident, Select, SelectItem};
+use datafusion::sql::sqlparser::ast::{self, Ident, Select, SelectItem, visit_expressions_mut};
 use rustc_hash::FxHashSet;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 /// Separates the written name of a column from its number.
 const SEPARATOR: char = '\u{1f}';
@@ -42,14 +44,22 @@ pub(crate) fn remove_repeated_groups(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// Gives the columns with the same name in a subquery different names.
 pub(crate) fn number_repeated_columns(select: &mut Select) {
     let name = |item: &SelectItem| {
-        written_name(item).map_or_else(|| item.to_string(), |name| name.value.clone())
+        written_name(item).map_or_else(|| without_casts(item), |name| name.value.clone())
     };
     let names: Vec<String> = select.projection.iter().map(name).collect();
     let mut seen = BTreeSet::new();
     let repeated: BTreeSet<&String> = names.iter().filter(|name| !seen.insert(*name)).collect();
+    let is_named = |name: &String| {
+        let written = select.projection.iter().filter_map(written_name);
+        written.filter(|it| it.value == *name).count() == 1
+    };
+    let unambiguous: BTreeSet<&String> =
+        repeated.iter().copied().filter(|it| is_named(it)).collect();
+
     for (number, (item, name)) in select.projection.iter_mut().zip(&names).enumerate() {
         if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = &*item
             && repeated.contains(name)
+            && !(written_name(item).is_some() && unambiguous.contains(name))
         {
             *item = SelectItem::ExprWithAlias {
                 expr: expr.clone(),
@@ -57,6 +67,18 @@ pub(crate) fn number_repeated_columns(select: &mut Select) {
             };
         }
     }
+}
+
+/// DataFusion leaves casts out of the name that it generates for an expression.
+fn without_casts(item: &SelectItem) -> String {
+    let mut item = item.clone();
+    let _ = visit_expressions_mut(&mut item, |expr| {
+        if let ast::Expr::Cast { expr: value, .. } | ast::Expr::Nested(value) = expr {
+            *expr = take(value);
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    item.to_string()
 }
 
 /// The name of a column as the query has it.

@@ -2,6 +2,7 @@
 
 use super::corrections::standardize;
 use super::dialect::RuniDialect;
+use super::lambdas::mark_lambdas;
 use super::text::SqlText;
 use crate::messages::{not_allowed, syntax};
 use datafusion::sql::sqlparser::ast::{
@@ -18,6 +19,9 @@ const COPIED_NODES_MAX: usize = 50_000;
 
 /// The functions that return another value in each call.
 pub(super) const RANDOM: [&str; 4] = ["gen_random_uuid", "rand", "random", "uuid"];
+
+/// In a template, a lambda parameter that cannot hide a column of the arguments.
+const ITEM: &str = "$each";
 
 pub(super) type Rewritten<T> = Result<T, Box<SqlError>>;
 
@@ -162,9 +166,11 @@ fn parse<T>(
 ) -> Rewritten<T> {
     let dialect = RuniDialect::default();
     let parsed = || {
-        let tokens = Tokenizer::new(&dialect, template).tokenize()?.into_iter();
-        let tokens = tokens.map(|token| TokenWithSpan::new(token, span));
-        parse(&mut Parser::new(&dialect).with_tokens_with_locations(tokens.collect()))
+        let template = template.replace(ITEM, "\"item\u{1f}\"");
+        let tokens = Tokenizer::new(&dialect, &template).tokenize()?.into_iter();
+        let mut tokens: Vec<_> = tokens.map(|it| TokenWithSpan::new(it, span)).collect();
+        mark_lambdas(&mut tokens);
+        parse(&mut Parser::new(&dialect).with_tokens_with_locations(tokens))
     };
     parsed().map_err(|error| Box::new(syntax(format!("cannot expand `{template}`: {error}"), None)))
 }

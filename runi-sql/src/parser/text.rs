@@ -4,10 +4,12 @@
 //! tokens of the value have the span of `$name`.
 
 use super::binding::{parameter_tokens, value_tokens};
+use super::chaining::unchain_calls;
 use super::common_columns::merge_common_columns;
 use super::corrections::{apply_standard, correct_names};
 use super::dialect::RuniDialect;
-use super::keywords::rewrite_keywords;
+use super::keywords::{add_implicit_selects, rewrite_keywords};
+use super::lambdas::mark_lambdas;
 use super::named_windows::extend_windows;
 use super::nesting::{reject_long_chains, reject_many_copies};
 use super::resolve::{Relation, resolve_names};
@@ -48,13 +50,18 @@ impl<'a> SqlText<'a> {
 
         let mut bound = Vec::with_capacity(tokens.len());
         let mut errors = Vec::new();
-        for token in tokens {
+        for mut token in tokens {
+            if let Token::Number(number, _) = &mut token.token {
+                number.retain(|digit| digit != '_');
+            }
+
             let replacement = match &token.token {
                 // In standard SQL, `1e9` is a float. DataFusion would make it a decimal, like
                 // `0.05`.
                 Token::Number(number, _) if number.contains(['e', 'E']) => {
                     value_tokens(&DataType::Float64, Some(number))
                 }
+                Token::Placeholder(operator) if operator == "?" => Ok(vec![Token::Question]),
                 Token::Placeholder(placeholder) => {
                     parameter_tokens(placeholder.trim_start_matches('$'), bindings)
                 }
@@ -89,6 +96,8 @@ impl<'a> SqlText<'a> {
         );
         plain_functions(&mut bound);
         rewrite_keywords(&mut bound);
+        mark_lambdas(&mut bound);
+        add_implicit_selects(&mut bound);
 
         if errors.is_empty() {
             Ok(Self {
@@ -128,6 +137,7 @@ impl<'a> SqlText<'a> {
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
 
+        unchain_calls(&mut expr);
         apply_standard(&mut expr, &mut Expander::new(self))?;
         reject_many_copies(&expr, self)?;
         Ok(expr)
@@ -136,7 +146,10 @@ impl<'a> SqlText<'a> {
     /// Parses one `select` or `with` that can read `views`. Text after it is an error.
     pub(crate) fn parse_query(&self, views: &[Relation]) -> Result<ast::Query, Vec<SqlError>> {
         if let Some((word, range)) = self.first_word()
-            && !matches!(word.keyword, Keyword::SELECT | Keyword::WITH)
+            && !matches!(
+                word.keyword,
+                Keyword::SELECT | Keyword::WITH | Keyword::FROM
+            )
         {
             let message = format!(
                 "expected `select` or `with`, found `{}`",
@@ -158,6 +171,7 @@ impl<'a> SqlText<'a> {
         self.expect_end(&mut parser)?;
 
         let mut expander = Expander::new(self);
+        unchain_calls(&mut query);
         resolve_names(&mut query, views, &mut expander).map_err(|error| vec![*error])?;
         extend_windows(&mut query);
         correct_names(&mut query);

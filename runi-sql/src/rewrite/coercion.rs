@@ -32,6 +32,7 @@ use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ExprSchema, Result, plan_err};
 use datafusion::functions_nested::expr_fn::array_length;
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast, lit,
@@ -169,29 +170,64 @@ fn dates_to_timestamps(
 
 fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
     expr.apply(|expr| {
-        let (op, operand, others): (&dyn Display, &Expr, Vec<&Expr>) = match expr {
+        let (op, operands): (&dyn Display, Vec<&Expr>) = match expr {
             Expr::BinaryExpr(binary)
                 if !matches!(
                     binary.op,
                     Operator::And | Operator::Or | Operator::StringConcat
                 ) =>
             {
-                (&binary.op, &binary.left, vec![&binary.right])
+                (&binary.op, vec![&binary.left, &binary.right])
             }
             Expr::Between(between) => {
-                (&"between", &between.expr, vec![&between.low, &between.high])
+                (&"between", vec![&between.expr, &between.low, &between.high])
             }
-            Expr::InList(list) => (&"in", &list.expr, list.list.iter().collect()),
+            Expr::InList(list) => (&"in", [&*list.expr].into_iter().chain(&list.list).collect()),
+            Expr::InSubquery(InSubquery { expr, subquery, .. })
+            | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
+                let columns = subquery.subquery.schema().fields().iter();
+                let samples: Vec<Expr> = columns
+                    .map(|it| cast(Expr::default(), it.data_type().clone()))
+                    .collect();
+                return reject_text_with_number(
+                    &"in",
+                    [&**expr].into_iter().chain(&samples),
+                    schema,
+                );
+            }
             Expr::Case(case) => {
-                let mut results = case
+                let (tests, results): (Vec<_>, Vec<_>) = case
                     .when_then_expr
                     .iter()
-                    .map(|(_, then)| &**then)
-                    .chain(case.else_expr.as_deref());
-                let Some(first) = results.next() else {
-                    return Ok(TreeNodeRecursion::Continue);
-                };
-                (&"case", first, results.collect())
+                    .map(|(when, then)| (&**when, &**then))
+                    .unzip();
+                if let Some(value) = &case.expr {
+                    reject_text_with_number(&"case", tests.into_iter().chain([&**value]), schema)?;
+                }
+                (
+                    &"case",
+                    results
+                        .into_iter()
+                        .chain(case.else_expr.as_deref())
+                        .collect(),
+                )
+            }
+            // The first argument of `nvl2` is only tested for null.
+            Expr::ScalarFunction(function) if UNIFORM.contains(&function.name()) => {
+                let values = function
+                    .args
+                    .iter()
+                    .skip(usize::from(function.name() == "nvl2"));
+                return reject_text_with_number(&function.name(), values, schema);
+            }
+            // DataFusion finds this only when a list has items.
+            Expr::HigherOrderFunction(function)
+                if function.name() != "array_transform"
+                    && let Some(Expr::Lambda(lambda)) = function.args.last()
+                    && !matches!(lambda.body.get_type(schema)?, ArrowType::Boolean) =>
+            {
+                let message = format!("the lambda of `{}` must be a condition", function.name());
+                return rejected(message, "write a comparison, such as `lambda x: x > 0`");
             }
             // DataFusion would ignore the format.
             Expr::ScalarFunction(function)
@@ -212,21 +248,37 @@ fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
             _ => return Ok(TreeNodeRecursion::Continue),
         };
 
-        let left = operand.get_type(schema)?;
-        for other in others {
-            let right = other.get_type(schema)?;
-            let is_mixed = |text: &Expr, ty: &ArrowType, number: &ArrowType| {
-                ty.is_string() && number.is_numeric() && typed_literal(text, number).is_none()
-            };
-            if is_mixed(operand, &left, &right) || is_mixed(other, &right, &left) {
-                return plan_err!(
-                    "`{op}` cannot be applied to {left} and {right}; add explicit type casts"
-                );
-            }
-        }
-        Ok(TreeNodeRecursion::Continue)
+        reject_text_with_number(op, operands, schema)
     })?;
     Ok(())
+}
+
+/// A string literal that is a valid number counts as a number.
+fn reject_text_with_number<'e>(
+    op: &dyn Display,
+    operands: impl IntoIterator<Item = &'e Expr>,
+    schema: &DFSchema,
+) -> Result<TreeNodeRecursion> {
+    let typed = operands
+        .into_iter()
+        .map(|it| Ok((it, it.get_type(schema)?)));
+    let typed = typed.collect::<Result<Vec<_>>>()?;
+
+    if let Some(number_at) = typed.iter().position(|(_, ty)| ty.is_numeric())
+        && let Some((_, number)) = typed.get(number_at)
+        && let Some((text_at, (_, text))) = (typed.iter().enumerate())
+            .find(|(_, (it, ty))| ty.is_string() && typed_literal(it, number).is_none())
+    {
+        let (left, right) = if text_at < number_at {
+            (text, number)
+        } else {
+            (number, text)
+        };
+        return plan_err!(
+            "`{op}` cannot be applied to {left} and {right}; add explicit type casts"
+        );
+    }
+    Ok(TreeNodeRecursion::Continue)
 }
 
 /// Casts decimals and dates where they are compared or combined with floats and timestamps.
@@ -280,6 +332,9 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             }
             Expr::ScalarFunction(function) if function.name() == "date_trunc" => {
                 date_to_timestamp(&mut function.args, schema)?
+            }
+            Expr::ScalarFunction(function) if function.name().starts_with("justify_") => {
+                difference_to_interval(&mut function.args, schema)?
             }
             Expr::ScalarFunction(function) if function.name() == "date_part" => {
                 difference_to_interval(&mut function.args, schema)?
@@ -489,7 +544,7 @@ fn are_intervals(types: &[ArrowType]) -> bool {
 /// Converts the difference in `extract(hour from t2 - t1)` to an interval. Returns whether it
 /// changed anything.
 fn difference_to_interval(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
-    let Some(difference) = args.get_mut(1) else {
+    let Some(difference) = args.last_mut() else {
         return Ok(false);
     };
     if !matches!(difference.get_type(schema)?, ArrowType::Duration(_)) {

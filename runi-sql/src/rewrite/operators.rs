@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
     BinaryExpr, Cast, Expr, ExprSchemable, GetFieldAccess, Operator, cast, lit,
 };
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use runi_io::interval_text::is_interval;
 use std::sync::Arc;
 
 /// The name of the field of the cast that tells `a // b` from `a / b`.
@@ -133,10 +134,6 @@ fn convert_time_zone(mut expr: RawBinaryExpr, schema: &DFSchema) -> Result<Expr>
         ArrowType::Timestamp(unit, Some(_)) => cast(instant, ArrowType::Timestamp(unit, None)),
         _ => instant,
     })
-}
-
-fn is_interval(ty: &ArrowType) -> bool {
-    matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_))
 }
 
 fn as_interval(value: Expr, ty: &ArrowType) -> Expr {

@@ -4,7 +4,7 @@ use super::guarded::can_fail;
 use super::nested_order::with_nested_order;
 use super::range_offsets::correct_range_offsets;
 use crate::functions::decimal_exponents::accept_literal_exponent;
-use crate::functions::temporal_text::accept_literal_without_seconds;
+use crate::functions::temporal_input::accept_temporal_literal;
 use crate::planner::visible_columns;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType as ArrowType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -60,7 +60,7 @@ pub(crate) fn apply_value_workarounds(expr: Expr, schema: &DFSchema) -> Result<T
             }
             Expr::Case(case) => with_lazy_branches(case, schema),
             Expr::Cast(_) | Expr::TryCast(_) => {
-                accept_literal_exponent(expr)?.transform_data(accept_literal_without_seconds)
+                accept_literal_exponent(expr)?.transform_data(accept_temporal_literal)
             }
             Expr::ScalarFunction(function) if matches!(function.name(), "ceil" | "floor") => {
                 with_one_more_digit(function, schema)

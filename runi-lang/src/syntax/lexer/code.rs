@@ -4,6 +4,7 @@ use super::{Lexer, LexerCheckpoint, is_blank, words};
 use crate::syntax::FileKind;
 use crate::syntax::kind::SyntaxKind;
 use crate::syntax::problem::SyntaxProblem;
+use crate::syntax::text::begins_comment;
 use runi_model::diagnostics::syntax as codes;
 
 impl Lexer<'_> {
@@ -93,7 +94,9 @@ impl Lexer<'_> {
         };
 
         match first {
-            '#' if self.is_after_blank() => self.rest_of_line(SyntaxKind::Comment, line_start),
+            '#' if self.is_after_blank() && begins_comment(rest) => {
+                self.rest_of_line(SyntaxKind::Comment, line_start);
+            }
             '-' if rest.starts_with("--") => self.rest_of_line(SyntaxKind::SqlComment, line_start),
             '/' if rest.starts_with("/*") => self.block_comment(line_start),
             '"' => self.quoted(b'"', SyntaxKind::DoubleQuoted, line_start),

@@ -50,6 +50,8 @@ pub(crate) enum JsonOperation {
     ArrayLength,
     ArrayElements,
     Keys,
+    /// The values of an object, or the items of an array.
+    Values,
     Valid,
     Parse,
     ToJson,
@@ -61,7 +63,7 @@ pub(crate) enum JsonOperation {
 
 impl JsonOperation {
     /// The operations that SQL can call by name.
-    const NAMED: [Self; 10] = [
+    const NAMED: [Self; 11] = [
         Self::Extract,
         Self::ExtractString,
         Self::Exists,
@@ -69,6 +71,7 @@ impl JsonOperation {
         Self::ArrayLength,
         Self::ArrayElements,
         Self::Keys,
+        Self::Values,
         Self::Valid,
         Self::Parse,
         Self::ToJson,
@@ -97,6 +100,7 @@ impl JsonOperation {
             Self::ArrayLength => ("json_array_length", "json[, path]"),
             Self::ArrayElements => ("json_array_elements", "json[, path]"),
             Self::Keys => ("json_keys", "json[, path]"),
+            Self::Values => ("json_values", "json[, path]"),
             Self::Valid => ("json_valid", "string"),
             Self::Parse => ("json", "string"),
             Self::ToJson => ("to_json", "value"),
@@ -181,7 +185,7 @@ impl JsonOperation {
             Self::ExtractString | Self::Type | Self::Text => DataType::Utf8View,
             Self::Exists | Self::Valid => DataType::Boolean,
             Self::ArrayLength => DataType::Int64,
-            Self::ArrayElements => DataType::new_list(json::layout(), true),
+            Self::ArrayElements | Self::Values => DataType::new_list(json::layout(), true),
             Self::Keys => DataType::new_list(DataType::Utf8View, true),
         }
     }
@@ -226,17 +230,8 @@ impl JsonOperation {
                     .map(|value| Some(value?.items().len() as i64))
                     .collect::<Int64Array>(),
             ),
-            Self::ArrayElements => lists(
-                &found,
-                |value| {
-                    value
-                        .items()
-                        .into_iter()
-                        .map(|item| item.0.into())
-                        .collect()
-                },
-                json::from_strings,
-            )?,
+            Self::ArrayElements => lists(&found, item_texts, json::from_strings)?,
+            Self::Values => lists(&found, value_texts, json::from_strings)?,
             Self::Keys => lists(
                 &found,
                 |value| value.entries().into_iter().map(|(key, _)| key).collect(),
@@ -312,6 +307,19 @@ fn lists<'a>(
         items,
         Some(nulls),
     )?))
+}
+
+fn item_texts(array: JsonText<'_>) -> Vec<Cow<'_, str>> {
+    array
+        .items()
+        .into_iter()
+        .map(|item| item.0.into())
+        .collect()
+}
+
+fn value_texts(value: JsonText<'_>) -> Vec<Cow<'_, str>> {
+    let values = value.entries().into_iter().map(|(_, it)| it.0.into());
+    values.chain(item_texts(value)).collect()
 }
 
 fn kind(value: JsonText<'_>) -> &'static str {

@@ -1,6 +1,7 @@
 //! The operators and casts of JSON values, which all become calls.
 
 use super::JsonOperation;
+use crate::functions::library::json_containment::CONTAINS;
 use crate::messages::rejected;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{
@@ -11,7 +12,7 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 use runi_io::json::is_json;
 use runi_io::types::type_name;
 
-/// Plans `value -> path`, `value ->> path` and `value[path]`.
+/// Plans `value -> path`, `value ->> path`, `value @> part` and `value[path]`.
 #[derive(Debug)]
 pub(crate) struct JsonOperators;
 
@@ -19,8 +20,22 @@ impl ExprPlanner for JsonOperators {
     fn plan_binary_op(
         &self,
         expr: RawBinaryExpr,
-        _: &DFSchema,
+        schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let is_document = |operand: &Expr| operand.get_type(schema).is_ok_and(|ty| is_json(&ty));
+        if matches!(expr.op, BinaryOperator::AtArrow | BinaryOperator::ArrowAt)
+            && (is_document(&expr.left) || is_document(&expr.right))
+        {
+            let mut texts = [expr.left, expr.right].map(|operand| match is_document(&operand) {
+                true => JsonOperation::Text.call(vec![operand]),
+                false => operand,
+            });
+            if expr.op == BinaryOperator::ArrowAt {
+                texts.reverse();
+            }
+            return Ok(PlannerResult::Planned(CONTAINS.udf().call(texts.into())));
+        }
+
         let function = match expr.op {
             BinaryOperator::Arrow => JsonOperation::Extract,
             BinaryOperator::LongArrow => JsonOperation::ExtractString,

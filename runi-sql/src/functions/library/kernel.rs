@@ -16,6 +16,7 @@ use std::sync::Arc;
 pub(crate) enum ValueKind {
     /// `Utf8View`.
     Text,
+    Boolean,
     /// `Int64`.
     Integer,
     /// `Float64`, from any number.
@@ -27,6 +28,8 @@ pub(crate) enum ValueKind {
     Interval,
     /// As a parameter, a `List` of any type. As a result, a list of strings.
     List,
+    /// Only as a result: a list of lists of strings.
+    Lists,
     /// Only as a result: an item of the first argument.
     Item,
 }
@@ -115,26 +118,29 @@ impl Hash for KernelFunction {
 impl ValueKind {
     fn accepts(self, ty: &ArrowType) -> bool {
         match self {
-            Self::List | Self::Item => matches!(ty, ArrowType::List(_)),
+            Self::List | Self::Lists | Self::Item => matches!(ty, ArrowType::List(_)),
             _ if ty.is_null() => true,
             Self::Text => ty.is_string(),
+            Self::Boolean => *ty == ArrowType::Boolean,
             Self::Integer => ty.is_integer(),
             Self::Float => ty.is_numeric(),
             Self::Timestamp => {
                 matches!(ty, ArrowType::Date32 | ArrowType::Timestamp(..)) || ty.is_string()
             }
-            Self::Interval => matches!(ty, ArrowType::Interval(_)),
+            Self::Interval => matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_)),
         }
     }
 
     fn arrow_type(self, zone: Option<Arc<str>>) -> ArrowType {
         match self {
             Self::Text | Self::Item => ArrowType::Utf8View,
+            Self::Boolean => ArrowType::Boolean,
             Self::Integer => ArrowType::Int64,
             Self::Float => ArrowType::Float64,
             Self::Timestamp => ArrowType::Timestamp(TimeUnit::Microsecond, zone),
             Self::Interval => ArrowType::Interval(IntervalUnit::MonthDayNano),
             Self::List => ArrowType::new_list(ArrowType::Utf8View, true),
+            Self::Lists => ArrowType::new_list(Self::List.arrow_type(None), true),
         }
     }
 }

@@ -9,11 +9,16 @@
 pub(crate) mod dates;
 mod encodings;
 mod epochs;
+pub(crate) mod field_format;
 pub(crate) mod intervals;
+pub(crate) mod json_containment;
 mod kernel;
 mod lists;
 pub(crate) mod macros;
+mod normalization;
+pub(crate) mod number_format;
 pub(crate) mod numbers;
+mod similarity;
 pub(crate) mod text;
 pub(crate) mod units;
 
@@ -38,6 +43,16 @@ pub(crate) enum ArgumentError {
     InvalidUtf8,
     #[error("the bounds must be finite and differ, the count positive, and the value a number")]
     InvalidBuckets,
+    #[error("the format does not fit the type of the value")]
+    InvalidFormat,
+    #[error("a string is not a UUID")]
+    InvalidUuid,
+    #[error("the strings must have the same length")]
+    UnequalLengths,
+    #[error("the strings must not be empty")]
+    EmptyString,
+    #[error("the number must not be negative")]
+    NegativeNumber,
 }
 
 impl From<ArgumentError> for DataFusionError {
@@ -51,9 +66,13 @@ pub(super) fn functions() -> impl Iterator<Item = Arc<ScalarUDF>> {
         dates::KERNELS,
         encodings::KERNELS,
         epochs::KERNELS,
+        field_format::KERNELS,
         intervals::KERNELS,
         lists::KERNELS,
+        normalization::KERNELS,
+        number_format::KERNELS,
         numbers::KERNELS,
+        similarity::KERNELS,
         text::KERNELS,
     ];
     kernels

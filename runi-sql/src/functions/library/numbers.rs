@@ -11,6 +11,22 @@ use std::sync::Arc;
 pub(super) const KERNELS: &[Kernel] = &[
     RINT,
     Kernel {
+        name: "bit_count",
+        parameters: &[Integer],
+        optional: 0,
+        result: Integer,
+        adds_nulls: false,
+        evaluate: |args| {
+            let [values] = required(args)?;
+            // The count of a negative number would depend on the width of its type.
+            let counts: Int64Array = values.as_primitive::<Int64Type>().try_unary(|value| {
+                let unsigned = u64::try_from(value).map_err(|_| ArgumentError::NegativeNumber);
+                unsigned.map(|bits| bits.count_ones().into())
+            })?;
+            Ok(Arc::new(counts))
+        },
+    },
+    Kernel {
         name: "width_bucket",
         parameters: &[Float, Float, Float, Integer],
         optional: 0,

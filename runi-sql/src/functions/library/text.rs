@@ -1,8 +1,9 @@
 //! Functions that extract parts of a string, or split it.
 
 use super::ArgumentError;
-use super::kernel::ValueKind::{Integer, List, Text};
+use super::kernel::ValueKind::{Integer, List, Lists, Text};
 use super::kernel::{Kernel, required};
+use crate::functions::patterns::compile;
 use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringViewArray, StringViewBuilder};
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
@@ -38,6 +39,14 @@ pub(super) const KERNELS: &[Kernel] = &[
                 items.extend(matches.map(|found| search.group_of(&found)));
             })
         },
+    },
+    Kernel {
+        name: "regexp_match_list",
+        parameters: &[Text, Text, Text],
+        optional: 1,
+        result: Lists,
+        adds_nulls: false,
+        evaluate: match_lists,
     },
     Kernel {
         name: "regexp_split_to_array",
@@ -152,6 +161,39 @@ fn lists(args: &[ArrayRef], fill: fn(&Search<'_>, &mut StringViewBuilder)) -> Re
         }
         lists.append(search.is_some());
     })?;
+    Ok(Arc::new(lists.finish()))
+}
+
+/// The rows of PostgreSQL's `regexp_matches`: the groups of the first match, or of each with the flag `g`.
+fn match_lists(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let [texts, patterns] = required(args)?;
+    let (texts, patterns) = (texts.as_string_view(), patterns.as_string_view());
+
+    let mut last: Option<((&str, &str), Regex)> = None;
+    let mut lists = ListBuilder::new(ListBuilder::new(StringViewBuilder::new()));
+    for row in 0..texts.len() {
+        if args.iter().any(|arg| arg.is_null(row)) {
+            lists.append_null();
+            continue;
+        }
+
+        let pattern = patterns.value(row);
+        let flags = args.get(2).map_or("", |it| it.as_string_view().value(row));
+        let regex = match last.take().filter(|(known, _)| *known == (pattern, flags)) {
+            Some((_, regex)) => regex,
+            None => compile(pattern, &flags.replace('g', ""))?,
+        };
+
+        let limit = if flags.contains('g') { usize::MAX } else { 1 };
+        for found in regex.captures_iter(texts.value(row)).take(limit) {
+            let groups = found.iter().skip(usize::from(found.len() > 1));
+            lists
+                .values()
+                .append_value(groups.map(|group| Some(group?.as_str())));
+        }
+        lists.append(true);
+        last = Some(((pattern, flags), regex));
+    }
     Ok(Arc::new(lists.finish()))
 }
 

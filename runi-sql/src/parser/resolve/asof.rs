@@ -5,12 +5,13 @@
 //! and its successor does not.
 
 use super::Resolver;
-use super::scope::{Relation, quoted, quoted_sql};
+use super::scope::{Relation, quoted};
 use super::tables::{constraint_of, derived, replace_source};
 use crate::parser::template::{Rewritten, take};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Join, JoinConstraint, Spanned, visit_expressions,
 };
+use runi_model::sql::quote_name;
 use std::ops::ControlFlow;
 
 /// The condition of an as-of join. Its right-hand expressions read only the right table.
@@ -100,7 +101,7 @@ impl Resolver<'_, '_> {
             _ => "desc",
         };
         let successor = self.generate_name("successor");
-        let next = quoted_sql(&successor);
+        let next = quote_name(&successor);
 
         let template = format!(
             "select *, lead($time) over ({partition} order by $time {direction}) as {next} \

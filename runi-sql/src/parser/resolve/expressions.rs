@@ -3,10 +3,13 @@
 
 use super::Resolver;
 use super::row_membership::TruthUse;
-use super::scope::respell;
-use crate::parser::template::Rewritten;
+use super::scope::{quoted, respell};
+use crate::parser::calls::call_with;
+use crate::parser::chaining::with_access;
+use crate::parser::template::{Rewritten, string};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, Ident, Query, VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, Expr, Ident, Query, Subscript, VisitMut, VisitorMut,
+    visit_expressions,
 };
 use runi_model::sql::SqlError;
 use std::ops::ControlFlow;
@@ -33,6 +36,7 @@ impl Resolver<'_, '_> {
             aliases,
             subqueries: 0,
             resolved: Vec::new(),
+            parameters: Vec::new(),
         };
         node.visit(&mut visitor).break_value().map_or(Ok(()), Err)
     }
@@ -68,6 +72,26 @@ impl Resolver<'_, '_> {
         scopes.any(|scope| respell(name, scope.columns()))
     }
 
+    /// The value of a table's name: its row as a struct.
+    fn whole_row(&self, name: &Ident) -> Option<Expr> {
+        let mut table = name.clone();
+        let mut scopes = self.scopes.iter().rev();
+        let (scope, relation) = scopes.find_map(|it| Some((it, it.relation(&mut table)?)))?;
+        if relation.columns.iter().any(String::is_empty) {
+            return None;
+        }
+
+        let column = |name: &String| Expr::CompoundIdentifier(vec![table.clone(), quoted(name)]);
+        if scope.scalar_functions.contains(&relation.name) {
+            return relation.columns.first().map(column);
+        }
+        let fields = relation
+            .columns
+            .iter()
+            .flat_map(|it| [string(it), column(it)]);
+        Some(call_with("named_struct", name.span, fields))
+    }
+
     /// Resolves `table.column` or `column.field`. Returns whether `first` is a table.
     fn qualified(&self, first: &mut Ident, second: &mut Ident) -> bool {
         for scope in self.scopes.iter().rev() {
@@ -95,26 +119,61 @@ struct ExprResolver<'v, 'r, 't> {
     subqueries: usize,
     /// The addresses of identifiers that are not columns: tables and fields in `t.items[1].name`.
     resolved: Vec<*const Expr>,
+    /// The parameters of the lambdas around the current node.
+    parameters: Vec<String>,
 }
 
 impl ExprResolver<'_, '_, '_> {
     fn identifier(&mut self, name: &mut Ident) -> Rewritten<Option<Expr>> {
-        if self.resolver.column(name) {
+        if self.is_parameter(name) || self.resolver.column(name) {
             return Ok(None);
         }
 
         match self.aliases {
-            Aliases::None => {}
-            Aliases::Names(names) => _ = respell(name, names.iter()),
+            Aliases::Names(names) if respell(name, names.iter()) => return Ok(None),
+            Aliases::None | Aliases::Names(_) => {}
             Aliases::Values(values) => {
                 respell(name, values.iter().map(|(alias, _)| alias));
                 if let Some((_, value)) = values.iter().rfind(|(alias, _)| *alias == name.value) {
+                    self.reject_capture(name, value)?;
                     let value = self.resolver.expander.duplicate(value)?;
                     return Ok(Some(Expr::Nested(Box::new(value))));
                 }
             }
         }
-        Ok(None)
+
+        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("localtimestamp") {
+            let template = "cast(now() as timestamp)";
+            return self
+                .resolver
+                .expander
+                .expr(template, name.span, &[])
+                .map(Some);
+        }
+        Ok(self.resolver.whole_row(name))
+    }
+
+    fn is_parameter(&self, name: &mut Ident) -> bool {
+        let mut innermost_first = self.parameters.iter().rev();
+        innermost_first.any(|parameter| respell(name, std::iter::once(parameter)))
+    }
+
+    /// In a lambda, the definition of an alias would read the parameter instead of a column of that name.
+    fn reject_capture(&self, alias: &Ident, definition: &Expr) -> Rewritten<()> {
+        let search = visit_expressions(definition, |part| match part {
+            Expr::Identifier(name) if self.parameters.contains(&name.value) => {
+                ControlFlow::Break(name.value.clone())
+            }
+            _ => ControlFlow::Continue(()),
+        });
+        let Some(name) = search.break_value() else {
+            return Ok(());
+        };
+
+        let message = format!("the parameter `{name}` hides a column that `{alias}` reads");
+        self.resolver
+            .expander
+            .reject(alias.span, message, "rename the parameter")
     }
 
     fn resolve(&mut self, expr: &mut Expr) -> Rewritten<()> {
@@ -130,9 +189,24 @@ impl ExprResolver<'_, '_, '_> {
                 }
             }
             Expr::CompoundIdentifier(parts) => {
-                if let [first, second, ..] = parts.as_mut_slice() {
+                let [first, second, ..] = parts.as_mut_slice() else {
+                    return Ok(());
+                };
+                if !self.is_parameter(first) {
                     self.resolver.qualified(first, second);
+                    return Ok(());
                 }
+
+                // The planner knows parameters only as plain names.
+                let parameter = Expr::Identifier(first.clone());
+                *expr = parts.iter().skip(1).fold(parameter, |value, field| {
+                    let index = string(&field.value);
+                    with_access(value, AccessExpr::Subscript(Subscript::Index { index }))
+                });
+            }
+            Expr::Lambda(lambda) => {
+                let outer = self.parameters.len().saturating_sub(lambda.params.len());
+                self.parameters.truncate(outer);
             }
             Expr::InSubquery { .. } => self.resolver.row_membership(expr, TruthUse::Value)?,
             _ => {}
@@ -160,6 +234,13 @@ impl VisitorMut for ExprResolver<'_, '_, '_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
+        if self.subqueries == 0
+            && let Expr::Lambda(lambda) = expr
+        {
+            let names = lambda.params.iter().map(|it| it.name.value.clone());
+            self.parameters.extend(names);
+        }
+
         if self.subqueries == 0
             && let Expr::CompoundFieldAccess { root, access_chain } = expr
         {

@@ -10,12 +10,14 @@ mod pivot;
 mod row_membership;
 mod scope;
 mod select_list;
+mod set_returning;
+mod stars;
 mod tables;
 
 pub(crate) use scope::Relation;
 
 use super::corrections::written_name;
-use super::template::{Expander, Rewritten};
+use super::template::{Expander, Rewritten, take};
 use datafusion::sql::sqlparser::ast::{
     Cte, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, LimitClause, ObjectName,
     ObjectNamePart, OrderByExpr, OrderByKind, Query, Select, SelectFlavor, SelectItem,
@@ -237,12 +239,13 @@ impl Resolver<'_, '_> {
             self.joined_tables(tables)?;
         }
 
-        // `from t` means `select * from t`.
+        // `from t` means `select * from t`, also after `union`.
         if select.flavor == SelectFlavor::FromFirstNoSelect {
             select.projection = vec![SelectItem::Wildcard(WildcardAdditionalOptions::default())];
         }
         select.flavor = SelectFlavor::Standard;
 
+        self.expand_stars(select)?;
         if let Some(scope) = self.scopes.last() {
             select_list::add_implicit_names(select, order, scope);
         }
@@ -251,7 +254,7 @@ impl Resolver<'_, '_> {
         let mut aliases = Vec::new();
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
-                select_list::unnest_series(expr);
+                self.unnest_sets(expr)?;
             }
             columns.extend(self.select_item(item, &aliases)?);
             if let SelectItem::ExprWithAlias { expr, alias } = item {
@@ -278,6 +281,9 @@ impl Resolver<'_, '_> {
                 select.having = Some(self.expander.expr(template, span, &[("having", &having)])?);
             }
             self.expressions(keys, names)?;
+            for key in keys {
+                self.expand_grouping_sets(key, &select.projection)?;
+            }
         }
         self.expressions(&mut select.having, names)?;
         self.expressions(&mut select.qualify, names)?;
@@ -301,6 +307,39 @@ impl Resolver<'_, '_> {
         Ok(columns)
     }
 
+    /// Replaces the positions in `rollup`, `cube` and `grouping sets`, which the planner takes for constants.
+    fn expand_grouping_sets(&mut self, key: &mut Expr, items: &[SelectItem]) -> Rewritten<()> {
+        let (Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets)) = key else {
+            return Ok(());
+        };
+
+        // The positions after a `*` are unknown.
+        let values = items.iter().map_while(|item| match item {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+            _ => None,
+        });
+        for key in sets.iter_mut().flatten() {
+            if let Expr::Value(literal) = &*key
+                && let Ok(position) = literal.to_string().parse::<usize>()
+            {
+                let value = position
+                    .checked_sub(1)
+                    .and_then(|it| values.clone().nth(it));
+                let Some(value) = value else {
+                    let message =
+                        format!("the select list has no expression at position {position}");
+                    return self.expander.reject(
+                        literal.span,
+                        message,
+                        "group by the column's name",
+                    );
+                };
+                *key = self.expander.duplicate(value)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the names of the columns that an item selects.
     fn select_item(
         &mut self,
@@ -314,7 +353,19 @@ impl Resolver<'_, '_> {
                 options,
             ) => (single_ident(name), options),
             _ => {
+                let bare_name = match item {
+                    SelectItem::UnnamedExpr(Expr::Identifier(name)) => Some(name.clone()),
+                    _ => None,
+                };
                 self.expressions(item, Aliases::Values(earlier))?;
+
+                // A name that stands for an expression also names the column.
+                if let (Some(alias), SelectItem::UnnamedExpr(expr)) = (bare_name, &mut *item)
+                    && !matches!(expr, Expr::Identifier(_))
+                {
+                    let expr = take(expr);
+                    *item = SelectItem::ExprWithAlias { expr, alias };
+                }
                 let name = written_name(item).map(|name| name.value.clone());
                 return Ok(vec![name.unwrap_or_default()]);
             }

@@ -2,7 +2,7 @@
 
 use super::Resolver;
 use super::expressions::Aliases;
-use super::scope::{Relation, Scope, quoted_sql};
+use super::scope::{Relation, Scope};
 use super::tables::{derived, replace_source};
 use crate::engine::DataFusionEngine;
 use crate::parser::calls::call_with;
@@ -13,6 +13,7 @@ use datafusion::sql::sqlparser::ast::{
     Visit, VisitMut, visit_expressions, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
+use runi_model::sql::quote_name;
 use std::ops::ControlFlow;
 
 impl Resolver<'_, '_> {
@@ -120,7 +121,7 @@ impl Resolver<'_, '_> {
         replace_source(&mut query, (**table).clone());
 
         if *null_inclusion != Some(NullInclusion::IncludeNulls) {
-            let value = quoted_sql(&value.value);
+            let value = quote_name(&value.value);
             let template = format!("select * from _ where {value} is not null");
             let rows = derived(query, &self.generate_name("unpivot"), &[]);
             query = self.expander.query(&template, span, &[])?;
@@ -178,8 +179,8 @@ impl Resolver<'_, '_> {
 
         let items: Vec<String> = kept
             .iter()
-            .map(|name| quoted_sql(name))
-            .chain(computed.map(|(cell, name)| format!("${cell} as {}", quoted_sql(name))))
+            .map(|name| quote_name(name))
+            .chain(computed.map(|(cell, name)| format!("${cell} as {}", quote_name(name))))
             .collect();
         let template = format!("select {} from _ {clauses}", items.join(", "));
         let args: Vec<_> = parameters.iter().map(String::as_str).zip(cells).collect();
@@ -222,6 +223,6 @@ fn label(item: &ExprWithAlias) -> String {
 }
 
 fn column_list(names: &[String]) -> String {
-    let quoted: Vec<String> = names.iter().map(|name| quoted_sql(name)).collect();
+    let quoted: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
     quoted.join(", ")
 }

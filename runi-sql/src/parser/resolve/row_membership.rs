@@ -1,10 +1,10 @@
 //! `(a, b) in (select x, y …)`, which becomes `exists`.
 
 use super::Resolver;
-use super::scope::quoted_sql;
 use super::tables::{derived, replace_source};
 use crate::parser::template::Rewritten;
 use datafusion::sql::sqlparser::ast::{Expr, Query, Spanned};
+use runi_model::sql::quote_name;
 
 /// Whether null must be told from false.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Resolver<'_, '_> {
 
         let pairs = parameters.iter().zip(&columns);
         let equalities: Vec<String> = pairs
-            .map(|(value, column)| format!("${value} = {}", quoted_sql(column)))
+            .map(|(value, column)| format!("${value} = {}", quote_name(column)))
             .collect();
         let template = format!(
             "select 1 from _ where ({}) {test}",

@@ -37,6 +37,8 @@ pub(super) struct Scope {
     pub(super) hidden: Vec<(String, Ident)>,
     /// The columns of `using`, once for each join.
     pub(super) common: Vec<String>,
+    /// The relations that are calls with one column. As a value, such a name is that column and not a row.
+    pub(super) scalar_functions: Vec<String>,
 }
 
 impl Scope {
@@ -91,9 +93,4 @@ pub(super) fn respell<'n>(
 /// A name that matches exactly, in generated SQL.
 pub(super) fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
-}
-
-/// A name as text for a template.
-pub(super) fn quoted_sql(name: &str) -> String {
-    runi_model::sql::quote_name(name)
 }

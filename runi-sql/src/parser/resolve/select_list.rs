@@ -1,12 +1,9 @@
-//! The meaning of a select list in PostgreSQL: implicit column names, and functions that return rows.
+//! The implicit names of the columns in a select list.
 
 use super::scope::{Scope, quoted};
-use crate::parser::calls::call_with;
 use crate::parser::corrections::written_name;
 use crate::parser::template::take;
-use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, OrderByExpr, Select, SelectItem, Spanned,
-};
+use datafusion::sql::sqlparser::ast::{Expr, OrderByExpr, Select, SelectItem, Spanned};
 
 /// Names each column without an alias after its function, or after the column that it casts, as
 /// [PostgreSQL does](https://www.postgresql.org/docs/current/sql-select.html#SQL-SELECT-LIST).
@@ -61,36 +58,5 @@ fn implicit_name(expr: &Expr) -> Option<String> {
         Expr::Function(call) => Some(call.name.to_string().to_lowercase()),
         Expr::Cast { expr, .. } | Expr::Nested(expr) => implicit_name(expr),
         _ => None,
-    }
-}
-
-/// Makes a `generate_series` return rows if a column is computed from its values. As an argument, it
-/// is a list, as in DuckDB.
-pub(super) fn unnest_series(expr: &mut Expr) {
-    use BinaryOperator::{Divide, Minus, Modulo, Multiply, Plus};
-
-    match expr {
-        Expr::Function(call)
-            if call
-                .name
-                .to_string()
-                .eq_ignore_ascii_case("generate_series") =>
-        {
-            *expr = call_with("unnest", call.name.span(), [take(expr)]);
-        }
-        Expr::Cast {
-            data_type: DataType::Array(_),
-            ..
-        } => {}
-        Expr::Cast { expr, .. } | Expr::Nested(expr) => unnest_series(expr),
-        Expr::BinaryOp {
-            left,
-            op: Plus | Minus | Multiply | Divide | Modulo,
-            right,
-        } => {
-            unnest_series(left);
-            unnest_series(right);
-        }
-        _ => {}
     }
 }

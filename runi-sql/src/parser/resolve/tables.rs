@@ -4,7 +4,6 @@ use super::expressions::Aliases;
 use super::scope::{Relation, quoted, respell};
 use super::{Resolver, single_ident};
 use crate::functions::registry::UNNEST;
-use crate::parser::calls::call_with;
 use crate::parser::template::Rewritten;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
@@ -12,14 +11,6 @@ use datafusion::sql::sqlparser::ast::{
     visit_relations,
 };
 use std::ops::ControlFlow;
-
-/// The functions that return a list, and can therefore be used as tables.
-const SET_RETURNING: [&str; 4] = [
-    "generate_series",
-    "json_array_elements",
-    "jsonb_array_elements",
-    "range",
-];
 
 impl Resolver<'_, '_> {
     /// Adds the tables to the innermost scope.
@@ -32,6 +23,7 @@ impl Resolver<'_, '_> {
             self.table(&mut join.relation)?;
             self.join_constraint(join, first, right)?;
 
+            // `rewrite_keywords` has replaced `asof` by `global`.
             if std::mem::take(&mut join.global) {
                 self.asof_join(join)?;
             }
@@ -63,7 +55,7 @@ impl Resolver<'_, '_> {
 
     /// Adds a table to the innermost scope.
     pub(super) fn table(&mut self, table: &mut TableFactor) -> Rewritten<()> {
-        if let Some(unnest) = function_as_unnest(table) {
+        if let Some(unnest) = self.function_as_unnest(table)? {
             *table = unnest;
         }
 
@@ -101,7 +93,7 @@ impl Resolver<'_, '_> {
             } => {
                 self.expressions(array_exprs, Aliases::None)?;
                 self.unnest(array_exprs, alias, with_ordinality)?;
-                Relation::unnamed(Vec::new()).aliased(alias.as_ref())
+                Relation::unnamed(vec![String::new(); array_exprs.len()]).aliased(alias.as_ref())
             }
             TableFactor::Pivot { .. } => self.pivot(table)?,
             TableFactor::Unpivot { .. } => self.unpivot(table)?,
@@ -112,6 +104,57 @@ impl Resolver<'_, '_> {
             scope.relations.push(relation);
         }
         Ok(())
+    }
+
+    /// `generate_series(1, 3)` as `unnest(generate_series(1, 3))`. `None` for other tables.
+    fn function_as_unnest(&mut self, table: &TableFactor) -> Rewritten<Option<TableFactor>> {
+        let (name, args, alias, with_ordinality) = match table {
+            TableFactor::Table {
+                name,
+                args: Some(args),
+                alias,
+                with_ordinality,
+                sample: None,
+                ..
+            } => (name, &args.args, alias, with_ordinality),
+            TableFactor::Function {
+                name,
+                args,
+                alias,
+                with_ordinality,
+                ..
+            } => (name, args, alias, with_ordinality),
+            _ => return Ok(None),
+        };
+        let args = args.iter().map(|arg| match arg {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value),
+            _ => None,
+        });
+        let Some(args) = args.collect::<Option<Vec<&Expr>>>() else {
+            return Ok(None);
+        };
+
+        let function = name.to_string().to_lowercase();
+        let (lists, names) = match self.returned_set(&function, &args, name.span())? {
+            Some(set) => (set.lists, set.names),
+            None if function == UNNEST => (args.into_iter().cloned().collect(), Vec::new()),
+            None => return Ok(None),
+        };
+
+        let mut alias = alias.clone().unwrap_or_else(|| table_alias(&function, &[]));
+        let unnamed = names.iter().skip(alias.columns.len());
+        alias.columns.extend(unnamed.map(|name| alias_column(name)));
+        if let ([_], Some(scope)) = (lists.as_slice(), self.scopes.last_mut()) {
+            scope.scalar_functions.push(alias.name.value.clone());
+        }
+
+        Ok(Some(TableFactor::UNNEST {
+            alias: Some(alias),
+            array_exprs: lists,
+            with_offset: false,
+            with_offset_alias: None,
+            with_ordinality: *with_ordinality,
+        }))
     }
 
     fn named_table(&self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Relation {
@@ -233,49 +276,6 @@ fn as_left_filter(operator: &JoinOperator) -> Option<JoinOperator> {
         Anti(constraint) | LeftAnti(constraint) => Some(LeftAnti(constraint.clone())),
         _ => None,
     }
-}
-
-/// `generate_series(1, 3)` as `unnest(generate_series(1, 3))`. `None` for other tables.
-fn function_as_unnest(table: &TableFactor) -> Option<TableFactor> {
-    let (name, args, alias, with_ordinality) = match table {
-        TableFactor::Table {
-            name,
-            args: Some(args),
-            alias,
-            with_ordinality,
-            sample: None,
-            ..
-        } => (name, &args.args, alias, with_ordinality),
-        TableFactor::Function {
-            name,
-            args,
-            alias,
-            with_ordinality,
-            ..
-        } => (name, args, alias, with_ordinality),
-        _ => return None,
-    };
-
-    let function = name.to_string().to_lowercase();
-    let args = args.iter().map(|arg| match arg {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value.clone()),
-        _ => None,
-    });
-    let args: Vec<Expr> = args.collect::<Option<_>>()?;
-    let lists = match function.as_str() {
-        UNNEST => args,
-        "regexp_split_to_table" => vec![call_with("regexp_split_to_array", name.span(), args)],
-        known if SET_RETURNING.contains(&known) => vec![call_with(known, name.span(), args)],
-        _ => return None,
-    };
-
-    Some(TableFactor::UNNEST {
-        alias: alias.clone().or_else(|| Some(table_alias(&function, &[]))),
-        array_exprs: lists,
-        with_offset: false,
-        with_offset_alias: None,
-        with_ordinality: *with_ordinality,
-    })
 }
 
 /// An alias can rename only the first columns, but the planner needs a name for each.

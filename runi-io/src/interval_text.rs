@@ -2,17 +2,25 @@
 //! [default style](https://www.postgresql.org/docs/current/datatype-datetime.html#DATATYPE-INTERVAL-OUTPUT),
 //! such as `1 year 2 mons 3 days 04:05:06.5`.
 
-use arrow::array::{ArrayRef, AsArray, StringViewArray};
+use crate::calendar::per_second;
+use arrow::array::{Array, AsArray, StringViewArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, Int64Type, IntervalMonthDayNanoType, IntervalUnit};
-use datafusion::common::Result;
-use runi_io::calendar::per_second;
-use std::sync::Arc;
+use arrow::error::ArrowError;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// Formats intervals, or differences of timestamps.
-pub(super) fn interval_texts(values: &ArrayRef) -> Result<ArrayRef> {
+/// Whether the type is an interval, or a difference of timestamps.
+#[must_use]
+pub fn is_interval(ty: &ArrowType) -> bool {
+    matches!(ty, ArrowType::Interval(_) | ArrowType::Duration(_))
+}
+
+/// Formats all values.
+///
+/// # Errors
+/// Unless their type [is an interval](is_interval).
+pub fn interval_texts(values: &dyn Array) -> Result<StringViewArray, ArrowError> {
     let texts: StringViewArray = if let ArrowType::Duration(unit) = values.data_type() {
         let per_day = 86_400 * per_second(*unit);
         let nanos_per_unit = NANOS_PER_SECOND / per_second(*unit);
@@ -28,7 +36,7 @@ pub(super) fn interval_texts(values: &ArrayRef) -> Result<ArrayRef> {
             .map(|it| it.map(|it| format(it.months.into(), it.days.into(), it.nanoseconds)))
             .collect()
     };
-    Ok(Arc::new(texts))
+    Ok(texts)
 }
 
 fn format(months: i64, days: i64, nanos: i64) -> String {
