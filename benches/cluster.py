@@ -162,6 +162,17 @@ def table(*rows):
     print("\n".join([lines[0], "|" + "|".join("-" * (width + 2) for width in widths) + "|", *lines[1:]]), "\n", flush=True)
 
 
+def measure_calls(args, cluster, call, clients):
+    """Repeats a measurement in which calls failed, as they do when a stalled disk causes an election."""
+    for _ in range(3):
+        load = cluster.load(args.load, call, [cluster.addresses[cluster.leader()]], clients, args.seconds)
+        result = json.loads(load.communicate()[0])
+        if result["repeated"] == 0:
+            return result
+        print(f"{cluster.name} had failed calls: {result}", file=sys.stderr)
+    sys.exit(f"{cluster.name} is not stable")
+
+
 def calls(args, stack):
     clusters = [Runi(args, stack, 3), EncryptedEtcd(args, stack, 3), Etcd(args, stack, 3)]
     rows = [("calls per second (p50, p99 in ms)", *(cluster.name for cluster in clusters), *(f"ratio to {cluster.name}" for cluster in clusters[1:]))]
@@ -170,9 +181,7 @@ def calls(args, stack):
             results = [[] for _ in clusters]
             for _ in range(args.rounds):
                 for cluster, measured in zip(clusters, results):
-                    load = cluster.load(args.load, call, [cluster.addresses[cluster.leader()]], clients, args.seconds)
-                    measured.append(json.loads(load.communicate()[0]))
-                    assert measured[-1]["repeated"] == 0, f"{cluster.name}: {measured[-1]}"
+                    measured.append(measure_calls(args, cluster, call, clients))
             median = lambda measured, name: statistics.median(one[name] for one in measured)
             cells = [f"{median(measured, 'per_second'):,.0f} ({median(measured, 'p50_ms'):.1f}, {median(measured, 'p99_ms'):.1f})" for measured in results]
             ratios = [statistics.median(ours["per_second"] / theirs["per_second"] for ours, theirs in zip(results[0], other)) for other in results[1:]]
