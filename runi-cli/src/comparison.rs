@@ -92,7 +92,7 @@ pub(crate) fn compare(
         } else {
             Some(environment.as_str())
         };
-        let (mut head, mut pipelines) = valid_pipelines(&pair.head.tree, environment)?;
+        let (mut head, pipelines) = valid_pipelines(&pair.head.tree, environment)?;
         let (mut base, written) = valid_pipelines(&pair.base.tree, environment)?;
 
         let (old, new) = (
@@ -102,14 +102,18 @@ pub(crate) fn compare(
         let versions = [(&base, old.as_slice()), (&head, new.as_slice())];
         diff.data = Some(compare_rows(versions, &options.rows, &root, global, shell)?);
 
-        // The pipelines of the base wrote the current data.
-        pipelines.extend(written);
-        let denies_inference = [&head, &base]
-            .iter()
-            .any(|version| version.manifest().denies_inference);
-        let name = &head.environment().name;
-        let data = runi_engine::SourceProbe(workspace::connectors(global, &head, &root));
-        runi_diff::add_evidence(&mut diff, &data, &pipelines, name, &root, denies_inference);
+        let evidence = runi_diff::EvidenceOptions {
+            base: &written,
+            head: &pipelines,
+            environment: &head.environment().name,
+            root: &root,
+            denies_inference: [&head, &base]
+                .iter()
+                .any(|it| it.manifest().denies_inference),
+            samples: usize::from(options.rows.samples.unwrap_or(SAMPLES)),
+        };
+        let data = runi_engine::SourceProbe(workspace::connectors(global, &base, &root));
+        runi_diff::add_evidence(&mut diff, &data, evidence);
     }
 
     if options.live {

@@ -19,19 +19,33 @@ struct ContractData<'p> {
     is_external: bool,
 }
 
-/// Runs the probe queries of all findings against the data that the pipelines read and write.
-/// Unreadable data is listed in [`WorkspaceDiff::unchecked`] and is not an error.
-///
-/// If `denies_inference` is set, queries on sensitive columns are skipped, because the counts would
-/// leak their values.
-pub fn add_evidence(
-    diff: &mut WorkspaceDiff,
-    data: &dyn DataProbe,
-    pipelines: &[Pipeline],
-    environment: &str,
-    root: &Path,
-    denies_inference: bool,
-) {
+/// Where [`add_evidence`] looks, and what it may show.
+#[derive(Debug, Clone, Copy)]
+pub struct EvidenceOptions<'a> {
+    /// The pipelines of the old version. Only their data is read, because the author of a change can
+    /// point a source at any file.
+    pub base: &'a [Pipeline],
+    /// The pipelines of the new version, whose masks also hide values.
+    pub head: &'a [Pipeline],
+    pub environment: &'a str,
+    pub root: &'a Path,
+    /// Skips the queries on sensitive columns, because the counts would leak their values.
+    pub denies_inference: bool,
+    /// The maximum number of samples for each finding.
+    pub samples: usize,
+}
+
+/// Runs the probe queries of all findings against the current data. Unreadable data is listed in
+/// [`WorkspaceDiff::unchecked`] and is not an error.
+pub fn add_evidence(diff: &mut WorkspaceDiff, data: &dyn DataProbe, options: EvidenceOptions<'_>) {
+    let EvidenceOptions {
+        base,
+        head,
+        environment,
+        root,
+        denies_inference,
+        samples,
+    } = options;
     let mut unchecked = BTreeSet::new();
     for item in &mut diff.items {
         for finding in &mut item.findings {
@@ -65,13 +79,16 @@ pub fn add_evidence(
             continue;
         }
 
-        let locations = contract_data(pipelines, &after.name);
+        let locations = contract_data(base, &before.unwrap_or(after).name);
         if locations.is_empty() {
             unchecked.insert(format!(
-                "no source or sink in this workspace uses `{}`",
+                "no source or sink of the old version uses `{}`",
                 after.name
             ));
         }
+
+        let is_revealing = before.is_none_or(|before| after.reveals_more_than(before));
+        let samples = if is_revealing { 0 } else { samples };
 
         for ContractData {
             name,
@@ -84,7 +101,7 @@ pub fn add_evidence(
                 location,
                 contract: after,
                 before,
-                sensitive: &with_masked_columns(&sensitive, pipelines, location),
+                sensitive: &with_masked_columns(&sensitive, base.iter().chain(head), location),
                 root,
             };
             let results = match data.run_queries(&probe, &queries) {
@@ -115,7 +132,7 @@ pub fn add_evidence(
                     already_invalid: result.already_invalid,
                     stops,
                     method: result.method,
-                    samples: result.samples,
+                    samples: result.samples.into_iter().take(samples).collect(),
                 });
             }
         }
@@ -222,9 +239,9 @@ pub fn add_live_drift(
 }
 
 /// Adds the columns that the writers of a source's location mask. Stored rows may predate a mask.
-fn with_masked_columns(
+fn with_masked_columns<'p>(
     sensitive: &[String],
-    pipelines: &[Pipeline],
+    pipelines: impl Iterator<Item = &'p Pipeline>,
     location: &DataLocation,
 ) -> Vec<String> {
     let mut columns = sensitive.to_vec();

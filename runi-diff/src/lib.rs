@@ -87,7 +87,7 @@ mod text;
 
 pub use change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 pub use compare::{CompareOptions, compare};
-pub use evidence::{add_evidence, add_live_drift};
+pub use evidence::{EvidenceOptions, add_evidence, add_live_drift};
 pub use finding::{DataEvidence, DiffFinding, FindingDecision, ImpactHit};
 pub use report::{ItemDiff, ItemStatus, LiveDrift, SideInfo, WorkspaceDiff};
 pub use request::{DiffRequest, RequestError, SidePair};

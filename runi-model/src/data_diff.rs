@@ -2,6 +2,7 @@
 
 use crate::scalar::Percent;
 use crate::text::{number, plural};
+use crate::types::DataType;
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
@@ -45,7 +46,7 @@ pub struct DatasetDiff {
     /// The name of its sink.
     pub name: String,
     pub status: DatasetStatus,
-    /// What limits the comparison, such as `only the interval 2026-01-05 is compared`.
+    /// What limits the comparison, such as `only the interval 2026-01-05 is loaded`.
     pub notes: Vec<String>,
     #[serde(flatten)]
     pub table: TableDiff,
@@ -100,6 +101,7 @@ pub struct TableDiff {
     pub changed_columns: Vec<ColumnDiff>,
     pub added_columns: Vec<String>,
     pub removed_columns: Vec<String>,
+    pub retyped_columns: Vec<RetypedColumn>,
     /// Columns that were left out, because counts would reveal their sensitive values.
     pub ignored_columns: Vec<String>,
     pub samples: Vec<RowSample>,
@@ -117,6 +119,7 @@ impl TableDiff {
         self.differing_rows() > 0
             || !self.added_columns.is_empty()
             || !self.removed_columns.is_empty()
+            || !self.retyped_columns.is_empty()
     }
 
     /// Such as `20 → 21 rows: 2 added, 1 removed, 5 changed`.
@@ -155,6 +158,14 @@ pub struct ColumnDiff {
     pub changed_rows: u64,
 }
 
+/// A column whose type differs. Its values are still compared.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct RetypedColumn {
+    pub name: String,
+    pub before: DataType,
+    pub after: DataType,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RowChange {
@@ -186,7 +197,12 @@ impl fmt::Display for RowSample {
         const MAX_CELLS: usize = 6;
 
         let text = |value: &Option<String>| {
-            let value = value.as_deref().unwrap_or("null");
+            let value = match value.as_deref() {
+                None => "null",
+                Some("null") => "'null'",
+                Some("") => "''",
+                Some(value) => value,
+            };
             value.replace(char::is_control, " ")
         };
         let cell = |cell: &CellSample| {

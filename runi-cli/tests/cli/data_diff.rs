@@ -363,3 +363,94 @@ fn a_comparison_of_one_interval_says_so() {
     );
     assert_eq!(on("2026-01-03")["data"]["uncompared"][0]["name"], "daily");
 }
+
+#[test]
+fn a_changed_type_is_reported_even_if_the_values_are_equal() {
+    let space = space(FEATURE);
+    space.replace(
+        "features/all.dsl",
+        "sum(amount)",
+        "cast(sum(amount) as int32)",
+    );
+
+    space.runi(&["diff", "--with-data"]).stdout_has(&[
+        "totals: 2 rows, equal in the compared columns",
+        "changed types: `total` from `int64` to `int32`",
+    ]);
+}
+
+#[test]
+fn row_counts_cannot_spell_out_a_sensitive_value() {
+    let length = "(select count(*) from generate_series(1, 99) u(n) where n <= length(email))";
+    for (privacy, expected) in [
+        ("", "no samples"),
+        ("[privacy]\ninference = \"deny\"\n", "denies inference"),
+    ] {
+        let space = space(FEATURE);
+        space.write(
+            "Runi.toml",
+            format!("[workspace]\nname = \"sales\"\n{privacy}# end\n"),
+        );
+        let space = space.committed();
+
+        space.write("Runi.toml", "[workspace]\nname = \"sales\"\n");
+        space.replace("features/all.dsl", "amount * 2", length);
+        let data = data_diff(&space).to_string();
+
+        assert!(data.contains(expected) && !data.contains("cells"), "{data}");
+    }
+}
+
+#[test]
+fn a_change_cannot_read_a_file_outside_of_the_workspace() {
+    let outside = Space::empty();
+    outside.write("secret.csv", "id,shop,amount,email\n1,hunter2,1,\n");
+    let path = outside.path("secret.csv").display().to_string();
+    let space = space(FEATURE);
+
+    space.write(
+        "Runi.toml",
+        format!("[workspace]\nname = \"sales\"\n[env.dev.sources.raw]\npath = {path:?}\n"),
+    );
+    space.replace(
+        "contracts/all.contract",
+        "shop   string",
+        "shop   string @length(max=1)",
+    );
+    let result = space.runi(&["diff", "--with-data", "--format", "json"]);
+
+    assert!(!result.stdout.contains("hunter2"), "{}", result.stdout);
+    let data = &result.json()["data"];
+    assert_eq!(counts(data), json!([]), "{data:#}");
+    assert!(
+        data.to_string().contains("outside of the workspace"),
+        "{data:#}"
+    );
+}
+
+#[test]
+fn the_number_of_samples_also_limits_those_of_rules() {
+    let space = space(FEATURE);
+    space.replace(
+        "contracts/all.contract",
+        "amount int64",
+        "amount int64 @range(max=35)",
+    );
+
+    for (samples, is_shown) in [("1", true), ("0", false)] {
+        let result = space.runi(&[
+            "diff",
+            "--with-data",
+            "--format",
+            "markdown",
+            "--samples",
+            samples,
+        ]);
+        assert_eq!(
+            result.stdout.contains("`amount` is `40`"),
+            is_shown,
+            "{}",
+            result.stdout
+        );
+    }
+}

@@ -746,6 +746,23 @@ fn duckdb_idioms_keep_their_meaning() {
             json!(6),
         ),
         ("select generate_series(1, 2) as v", json!([1, 2])),
+        ("select left(sha256('a'), 4) as v", json!("ca97")),
+        (
+            "select count_if(id > 1) as v from wh.main.s where id > 9",
+            json!(null),
+        ),
+        (
+            "select count(*) as v from wh.main.s where regexp_matches(k, 'b') > 0",
+            json!(1),
+        ),
+        (
+            "select hour(timestamp '2026-01-05 10:00:00+02') as v",
+            json!(10),
+        ),
+        (
+            "select list_transform([id], lambda n: n * 2) as v from wh.main.s where id = 2",
+            json!([4]),
+        ),
         (
             "with c as (select *, id * 10 as id from wh.main.s) select max(id + id_1) as v from c",
             json!(33),
@@ -795,4 +812,65 @@ fn models_that_would_have_other_rows_are_not_imported() {
         assert!(report.contains(reason), "{report}");
     }
     assert!(project.space.exists("features/plain.dsl"));
+}
+
+#[test]
+fn the_readers_of_a_snapshot_have_the_metadata_of_dbt() {
+    let mut project = DbtProject::new();
+    project
+        .node("snapshot", "snapshots/s.sql", json!({
+            "compiled_code": "select 1 as id, cast('2026-01-05 10:00:00' as timestamp) as changed",
+            "config": {"unique_key": "id", "strategy": "timestamp", "updated_at": "changed"},
+        }))
+        .model("m", "select dbt_scd_id = md5('1|2026-01-05 10:00:00') as a, dbt_updated_at = changed as b from wh.main.s");
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"a": true, "b": true}]));
+}
+
+#[test]
+fn a_model_that_opts_out_of_a_full_refresh_is_still_incremental() {
+    let mut project = DbtProject::new();
+    project.seed("s", "n\n1\n2\n").model_with(
+        "m",
+        "select n from wh.main.s where n > 1",
+        json!({
+            "raw_code": "select n from wh.main.s {% if is_incremental() %} where n > 1 {% endif %}",
+            "config": {"materialized": "incremental", "full_refresh": false},
+        }),
+    );
+    let results = json!({"metadata": {"invocation_id": "1"}, "args": {"full_refresh": true}});
+    project
+        .space
+        .write("p/target/run_results.json", results.to_string());
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"n": 1}, {"n": 2}]));
+}
+
+#[test]
+fn a_source_keeps_its_structs_and_maps() {
+    let mut project = DbtProject::new();
+    project.space.write("p/wh.duckdb", "");
+    project
+        .source("t", json!({}))
+        .table(
+            "source.p.raw.t",
+            &[
+                ("a", "STRUCT(zip VARCHAR, \"unit price\" DECIMAL(9,2))[]"),
+                ("m", "MAP(VARCHAR, INTEGER)"),
+            ],
+        )
+        .model("m", "select a[1].zip as \"ZipCode\", m from wh.main.t")
+        .table("model.p.m", &[("ZipCode", "VARCHAR")]);
+
+    let report = project.import(0);
+
+    assert!(!report.contains("lacks the type"), "{report}");
+    assert_lines(
+        &report,
+        &[("p/models/m.sql", "`ZipCode`, are now in lower case")],
+    );
 }

@@ -222,3 +222,75 @@ fn emitted_code_does_not_ignore_the_rules() {
         .exits(1)
         .stderr_has(&["a rule on a nested field"]);
 }
+
+#[test]
+fn every_category_of_a_column_is_reported_and_compared() {
+    let labels = |zip: &str, email: &str| {
+        format!("  address.zip @pii({zip})\n  address.email @pii({email})\n")
+    };
+    let space = space(&labels("address", "health"), "select id from orders").committed();
+    space.runi(&["privacy"]).stdout_has(&["address, health"]);
+
+    write_contract(
+        &space,
+        "  address.email @pii(health)\n  address.zip @pii(address)\n",
+    );
+    space.runi(&["diff", "HEAD"]).exits(0);
+
+    write_contract(&space, &labels("name", "phone"));
+    space.runi(&["diff", "HEAD"]).stdout_has(&[
+        "`address.zip` is now `name`, was `address`",
+        "`address.email` is now `phone`, was `health`",
+    ]);
+
+    write_contract(
+        &space,
+        "  address.zip @pii(address) @classification(restricted)\n",
+    );
+    space
+        .runi(&["diff", "HEAD"])
+        .stdout_has(&["`address.email` is no longer marked"]);
+}
+
+#[test]
+fn a_diff_shows_no_member_that_the_old_version_leaves_out() {
+    let space = space(
+        "  @drift(extra=warn)\n",
+        "select id, address.zip as zip from orders",
+    );
+    space.write(
+        "orders.jsonl",
+        "{\"id\":1,\"address\":{\"zip\":\"1\",\"pin\":\"hunter2\"}}\n",
+    );
+    let space = space.committed();
+
+    write_contract(
+        &space,
+        "  @drift(extra=warn)\n  address.pin @length(max=1, on_fail=warn)\n",
+    );
+    space.replace(
+        "contracts/order.contract",
+        "zip: string,",
+        "zip: string, pin: string,",
+    );
+    space.replace("features/f.dsl", "address.zip", "address.pin");
+    let result = space.runi(&["diff", "HEAD", "--with-data", "--format", "json"]);
+
+    assert!(result.stdout.contains("no samples"), "{}", result.stdout);
+    assert!(!result.stdout.contains("hunter2"), "{}", result.stdout);
+}
+
+#[test]
+fn property_tests_try_the_bounds_of_nested_fields() {
+    for query in [
+        "select 10 // (items[1].quantity - 77777) as v from orders",
+        "select 10 // (map_values(scores)[1] - 77777) as v from orders",
+    ] {
+        let rules = "  items[].quantity @range(min=77777, max=99999999)\n  scores[] @range(min=77777, max=99999999)\n";
+        let result = space(rules, query).runi(&["test", "--properties"]).exits(1);
+        assert!(
+            (result.stdout + &result.stderr).contains("E1601"),
+            "{query}"
+        );
+    }
+}

@@ -116,10 +116,7 @@ fn compare_nested_fields(cx: &mut ContractComparison<'_>, old: &Field, new: &Fie
 
         constraints::compare(cx, &before, &after);
         policies::field(cx, &before, &after);
-        // Otherwise the change was reported for the column, which inherits the labels.
-        if old.sensitivity == new.sensitivity {
-            governance::field(cx, &before, &after);
-        }
+        governance::nested_field(cx, (old, new), &before, &after);
     }
 
     for change in cx.changes.iter_mut().skip(first) {

@@ -15,7 +15,44 @@ fn level(classification: Option<Classification>) -> String {
 }
 
 pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
-    personal_data(cx, old, new);
+    // A column has the category of its first nested field, which is compared under its own name.
+    let is_inherited = |field: &Field| {
+        let mut nested = field.rules.nested.iter();
+        nested.find_map(|it| it.sensitivity.pii.as_ref()) == field.sensitivity.pii.as_ref()
+    };
+    let [before, after] = [old, new].map(|field| field.sensitivity.pii.is_some());
+    if !(before && after && is_inherited(old) && is_inherited(new)) {
+        personal_data(cx, old, new);
+    }
+
+    classification(cx, old, new);
+    access(cx, old, new);
+    mask(cx, old, new);
+}
+
+/// Compares the labels of a nested field, except for the changes that its column has inherited.
+pub(super) fn nested_field(
+    cx: &mut ContractComparison<'_>,
+    columns: (&Field, &Field),
+    old: &Field,
+    new: &Field,
+) {
+    let own = [old, new].map(|field| &field.sensitivity);
+    let inherited = [columns.0, columns.1].map(|field| &field.sensitivity);
+
+    let stays_personal = inherited.iter().all(|it| it.pii.is_some());
+    if stays_personal || own.map(|it| &it.pii) != inherited.map(|it| &it.pii) {
+        personal_data(cx, old, new);
+    }
+    if own.map(|it| it.classification) != inherited.map(|it| it.classification) {
+        classification(cx, old, new);
+    }
+    if own.map(|it| &it.access) != inherited.map(|it| &it.access) {
+        access(cx, old, new);
+    }
+}
+
+fn classification(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let before = old.sensitivity.classification;
     let after = new.sensitivity.classification;
     if before != after {
@@ -33,8 +70,6 @@ pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             cx.report_tag(&rules::G002, old, new, "classification", message);
         }
     }
-    access(cx, old, new);
-    mask(cx, old, new);
 }
 
 fn personal_data(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {

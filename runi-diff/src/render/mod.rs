@@ -229,6 +229,9 @@ pub fn dataset_details(DatasetDiff { notes, table, .. }: &DatasetDiff) -> Vec<St
     add("changed columns", changed.collect());
     add("added columns", names(&table.added_columns));
     add("removed columns", names(&table.removed_columns));
+    let retyped = table.retyped_columns.iter();
+    let retyped = retyped.map(|it| format!("`{}` from `{}` to `{}`", it.name, it.before, it.after));
+    add("changed types", retyped.collect());
     add("sensitive, not compared", names(&table.ignored_columns));
     add(
         if table.is_key_inferred {

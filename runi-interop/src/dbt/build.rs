@@ -1,18 +1,18 @@
 //! Builds resources in dependency order, because column types are inferred from upstream resources.
 
 use super::compiled::needs_full_refresh;
+use super::data_tests::GenericTest;
 use super::project::{DbtProject, DbtResource, plain};
 use super::report::{
     DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
 };
 use super::sql::{ParsedQuery, Relation, TranslatedQuery, TranslationNote};
-use super::tests::GenericTest;
 use super::{DbtDialect, PROJECT_FILE};
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
 use runi_model::contract::{Contract, ContractOwner, DuplicatePolicy, Field, OnFail, UniqueKey};
 use runi_model::scalar::SemanticVersion;
-use runi_model::schema::Schema;
+use runi_model::schema::{Column, Schema};
 use runi_model::sql::readable_name;
 use runi_model::types::DataType;
 use serde_json::Value;
@@ -71,6 +71,8 @@ pub(super) struct BuiltResource {
     pub(super) valid_from: Option<String>,
     /// The fields that queries read under another name, with that name.
     pub(super) renames: BTreeMap<String, String>,
+    /// The columns that readers compute after the renames, each with its SQL.
+    pub(super) computed: Vec<(Column, String)>,
     /// The indexes of the tests that became contract rules.
     pub(super) rules: Vec<usize>,
     /// Whether this is a test with `severity: warn`.
@@ -116,6 +118,7 @@ impl BuiltResource {
             csv: None,
             valid_from: None,
             renames: BTreeMap::new(),
+            computed: Vec::new(),
             rules: Vec::new(),
             warns: false,
         }
@@ -130,6 +133,9 @@ impl BuiltResource {
                 column.name.clone_from(name);
             }
         }
+
+        let computed = self.computed.iter().map(|(column, _)| column.clone());
+        schema.columns.extend(computed);
         schema
     }
 
@@ -161,7 +167,7 @@ pub(super) enum BuildState {
 pub(super) struct ResourceBuilder<'p> {
     pub(super) project: &'p DbtProject,
     /// What the compiler has rejected in an earlier attempt, with the reasons.
-    refused: &'p BTreeMap<usize, String>,
+    compiler_errors: &'p BTreeMap<usize, String>,
     pub(super) findings: DbtFindings,
     pub(super) states: BTreeMap<usize, BuildState>,
     pub(super) built: BTreeMap<usize, BuiltResource>,
@@ -176,12 +182,12 @@ pub(super) struct ResourceBuilder<'p> {
 impl<'p> ResourceBuilder<'p> {
     pub(super) fn run(
         project: &'p DbtProject,
-        refused: &'p BTreeMap<usize, String>,
+        compiler_errors: &'p BTreeMap<usize, String>,
         findings: DbtFindings,
     ) -> Self {
         let mut builder = Self {
             project,
-            refused,
+            compiler_errors,
             findings,
             states: BTreeMap::new(),
             built: BTreeMap::new(),
@@ -216,7 +222,7 @@ impl<'p> ResourceBuilder<'p> {
 
         self.states.insert(index, BuildState::Started);
         self.depth += 1;
-        let translated = match self.refused.get(&index) {
+        let translated = match self.compiler_errors.get(&index) {
             Some(reason) => Err(ImportRejection::new(&resource.location, reason)),
             None => self.resource(resource),
         };
@@ -381,7 +387,7 @@ impl<'p> ResourceBuilder<'p> {
     }
 
     fn reads_itself(&self, resource: &DbtResource) -> ImportRejection {
-        if self.project.is_full_refresh {
+        if self.project.is_fully_refreshed(&resource.node) {
             let reason = "it reads its own table, even in a full refresh";
             ImportRejection::new(&resource.line_containing("this"), reason)
         } else {
@@ -421,6 +427,16 @@ impl<'p> ResourceBuilder<'p> {
                 let reason = format!("a column without an alias is now called `{name}`");
                 self.report_change(resource, &resource.location, &reason);
             }
+        }
+
+        let mut stored = resource.catalog_columns.iter().map(|column| &column.name);
+        let is_lowered = |name: &&String| {
+            self.project.dialect != DbtDialect::Snowflake
+                && self.project.dialect.stored_name(name) != **name
+        };
+        if let Some(name) = stored.find(is_lowered) {
+            let reason = format!("its column names, such as `{name}`, are now in lower case");
+            self.report_change(resource, &resource.line_containing(name), &reason);
         }
 
         if !casts.is_empty() {
@@ -569,8 +585,8 @@ impl<'p> ResourceBuilder<'p> {
             }
         }
 
-        let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not \
-             `dbt_scd_id` and `dbt_updated_at`";
+        let reason = "its history starts empty; it stores `valid_from` and `valid_to`, from which \
+             its readers compute the columns of dbt";
         self.report_change(resource, &resource.location, reason);
         built
             .contract
@@ -579,6 +595,7 @@ impl<'p> ResourceBuilder<'p> {
         for name in ["valid_from", "valid_to"] {
             built.renames.insert(name.to_owned(), format!("dbt_{name}"));
         }
+        built.computed = snapshot_columns(&columns, ty);
         built.valid_from = Some(start);
         columns.push("valid_from".to_owned());
         make_incremental(built, "history", columns);
@@ -627,6 +644,28 @@ impl<'p> ResourceBuilder<'p> {
                 .any(|field| !field.description.is_empty());
         built.has_contract |= is_described && resource.kind != DbtResourceKind::Test;
     }
+}
+
+/// The metadata that dbt derives from the key and the start of a version.
+fn snapshot_columns(key: &[String], time: DataType) -> Vec<(Column, String)> {
+    let names = key.iter().map(|name| readable_name(name));
+    let parts: Vec<String> = names
+        .chain(["dbt_valid_from".to_owned()])
+        .map(|name| format!("cast({name} as string)"))
+        .collect();
+
+    let column = |name: &str, ty| Column {
+        name: name.to_owned(),
+        ty,
+        nullable: true,
+    };
+    vec![
+        (
+            column("dbt_scd_id", DataType::String),
+            format!("md5({})", parts.join(" || '|' || ")),
+        ),
+        (column("dbt_updated_at", time), "dbt_valid_from".to_owned()),
+    ]
 }
 
 /// The columns of `unique_key`. As in dbt, an empty value means that there is no key.

@@ -5,7 +5,7 @@
 //! import needs the query of a full refresh, with each model read by name.
 
 use super::manifest::Node;
-use super::project::{DbtProject, DbtResource, external_location, placeholder};
+use super::project::{DbtProject, DbtResource, EPHEMERAL_PREFIX, external_location, placeholder};
 use super::report::ImportRejection;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -45,7 +45,7 @@ impl DbtProject {
                  `is_incremental()` instead",
             ));
         }
-        if is_incremental && !self.is_full_refresh {
+        if is_incremental && !self.is_fully_refreshed(node) {
             sql = Some(sql)
                 .filter(|_| !self.has_incremental_macros(node))
                 .and_then(|sql| without_incremental_blocks(&sql, &self.known_template(node)))
@@ -58,6 +58,14 @@ impl DbtProject {
             }
         }
         Ok(sql)
+    }
+
+    /// Whether dbt has compiled a full refresh. The setting of a model overrides the flag.
+    pub(super) fn is_fully_refreshed(&self, node: &Node) -> bool {
+        let setting = node
+            .setting("full_refresh")
+            .and_then(serde_json::Value::as_bool);
+        setting.unwrap_or(self.is_full_refresh)
     }
 
     /// Whether a macro that the node calls can depend on `is_incremental()`.
@@ -106,7 +114,7 @@ impl DbtProject {
                 .resources
                 .get(self.resolve_call(node, expression)?)?
                 .node;
-            let cte = || format!("__dbt__cte__{}", upstream.table_name());
+            let cte = || format!("{EPHEMERAL_PREFIX}{}", upstream.table_name());
             Some(upstream.relation_name.clone().unwrap_or_else(cte))
         };
 
@@ -163,11 +171,21 @@ fn looks_for_own_table(template: &str) -> bool {
 }
 
 pub(super) fn needs_full_refresh(resource: &DbtResource) -> ImportRejection {
-    ImportRejection::new(
-        &resource.line_containing(IS_INCREMENTAL),
-        "dbt may have compiled it for an incremental run; run `dbt compile --full-refresh` after \
-         `dbt docs generate`",
-    )
+    let reason = match resource
+        .node
+        .setting("full_refresh")
+        .and_then(serde_json::Value::as_bool)
+    {
+        Some(false) => {
+            "dbt may have compiled it for an incremental run; remove `full_refresh: false`, and run \
+             `dbt compile --full-refresh`"
+        }
+        _ => {
+            "dbt may have compiled it for an incremental run; run `dbt compile --full-refresh` after \
+             `dbt docs generate`"
+        }
+    };
+    ImportRejection::new(&resource.line_containing(IS_INCREMENTAL), reason)
 }
 
 /// Removes the ephemeral models. If dbt has injected them in an unknown way, they stay, and give the

@@ -16,6 +16,7 @@
 
 mod build;
 mod compiled;
+mod data_tests;
 mod examples;
 mod external;
 mod files;
@@ -25,7 +26,6 @@ mod report;
 mod scenario;
 mod sql;
 mod tables;
-mod tests;
 mod warehouse;
 mod workspace;
 

@@ -16,7 +16,7 @@ use std::path::Path;
 pub(super) const ONE_ROW: &str = "one_row";
 
 /// The prefix of the `with` query that dbt injects for an ephemeral model.
-const EPHEMERAL_PREFIX: &str = "__dbt__cte__";
+pub(super) const EPHEMERAL_PREFIX: &str = "__dbt__cte__";
 
 #[derive(Debug)]
 pub(super) struct DbtResource {

@@ -55,6 +55,9 @@ pub struct ImportedResource {
     /// catalog lacks the table.
     #[serde(skip)]
     pub warehouse_table: Option<WarehouseTable>,
+    /// Whether dbt builds no table for it.
+    #[serde(skip)]
+    pub is_ephemeral: bool,
 }
 
 /// A table or a view in dbt's warehouse.

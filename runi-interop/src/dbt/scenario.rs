@@ -112,6 +112,8 @@ fn steps(
             built.source_name(view),
             renames.join(", ")
         ));
+        let computed = built.computed.iter();
+        lines.extend(computed.map(|(column, sql)| format!("    @do {} = {sql}", column.name)));
     }
 
     let has_other_steps = !lines.is_empty() || built.valid_from.is_some();
@@ -136,7 +138,8 @@ fn checks(resource: &DbtResource, built: &BuiltResource) -> Vec<String> {
         let check = if built.warns {
             "    @then \"the test finds no rows\": false\n    @on_fail(warn)"
         } else {
-            "  @assert \"the test finds no rows\": rows(Failures) = 0"
+            // With `= 0`, property tests would expect this of all valid inputs.
+            "  @assert \"the test finds no rows\": rows(Failures) < 1"
         };
         return vec![check.to_owned()];
     }

@@ -139,6 +139,7 @@ impl<'p> ResourceBuilder<'p> {
             path,
             dataset: None,
             warehouse_table: None,
+            is_ephemeral: resource.node.text_setting("materialized") == Some("ephemeral"),
         };
 
         let (kind, name) = (resource.kind, &resource.name);

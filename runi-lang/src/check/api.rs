@@ -193,7 +193,7 @@ pub struct ScenarioFacts {
     /// The names of its contracts, sorted.
     pub contracts: Vec<String>,
     /// Whether its herd denies inference.
-    pub(crate) denies_inference: bool,
+    pub denies_inference: bool,
     /// `None` unless it has a herd and needs a mask key.
     pub(crate) herd_key: Option<HerdKey>,
     /// Its other tags, such as `@nightly`.
@@ -217,6 +217,14 @@ impl ScenarioFacts {
             .iter()
             .filter(|source| !source.previous)
             .map(|source| (source.path.as_str(), source.format))
+    }
+
+    /// Whether a sensitive value decides which rows one of its sinks has, or how many.
+    #[must_use]
+    pub fn selects_rows_by_sensitive_values(&self) -> bool {
+        self.sinks
+            .iter()
+            .any(|sink| !sink.rows.chosen_by.is_empty())
     }
 
     /// The sinks and alerts that reveal which rows exist, by path or URL.

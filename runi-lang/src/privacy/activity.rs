@@ -108,7 +108,10 @@ impl ProcessingActivity {
             processing,
             path: herd.map_or("Runi.toml", |(_, path)| path).to_owned(),
             scenarios: slugs.iter().map(|slug| (*slug).to_owned()).collect(),
-            categories: own.iter().map(|field| field.category.clone()).collect(),
+            categories: own
+                .iter()
+                .flat_map(|field| field.categories.clone())
+                .collect(),
             readers: readers(workspace, outputs()),
             retention: retention(workspace, slugs),
             masks: outputs().filter_map(mask).collect(),

@@ -15,8 +15,8 @@ pub struct FieldReport {
     pub field: String,
     /// Such as `@pii(email)`.
     pub labels: Vec<String>,
-    /// The category of `@pii`, or else the name of the field.
-    pub category: String,
+    /// The categories of `@pii`, including those of nested fields, or else the name of the field.
+    pub categories: BTreeSet<String>,
     /// The scenarios that it flows through.
     pub scenarios: BTreeSet<String>,
     pub outputs: Vec<FieldOutput>,
@@ -170,14 +170,15 @@ fn field_report(contract: &Contract, field: &Field) -> Option<FieldReport> {
         .iter()
         .map(ToString::to_string)
         .collect();
+    let mut categories: BTreeSet<String> = field.pii_categories().cloned().collect();
+    if categories.is_empty() {
+        categories.insert(field.name.clone());
+    }
+
     (!labels.is_empty()).then(|| FieldReport {
         field: format!("{}.{}", contract.name, field.name),
         labels,
-        category: field
-            .sensitivity
-            .pii
-            .clone()
-            .unwrap_or_else(|| field.name.clone()),
+        categories,
         scenarios: BTreeSet::new(),
         outputs: Vec::new(),
     })

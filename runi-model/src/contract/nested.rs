@@ -1,6 +1,6 @@
 //! Rules and labels of the values inside a struct, a list or a map.
 
-use super::{Classification, Field, FieldRules, OnFail, Sensitivity};
+use super::{Classification, Contract, Field, FieldRules, OnFail, Sensitivity};
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -151,5 +151,40 @@ impl Sensitivity {
             self.access.retain(|role| nested.access.contains(role));
         }
         true
+    }
+}
+
+impl Contract {
+    /// Whether it can read values that `older` leaves out or labels: it has other fields, at any
+    /// depth, or fewer sensitive ones.
+    #[must_use]
+    pub fn reveals_more_than(&self, older: &Self) -> bool {
+        let names = self.fields.iter().map(|field| &field.name);
+        let mut pairs = self.fields.iter().zip(&older.fields);
+        let labeled = self.sensitive_fields();
+
+        !names.eq(older.fields.iter().map(|field| &field.name))
+            || pairs.any(|(new, old)| !is_part_of(&new.ty, &old.ty))
+            || self.renamed != older.renamed
+            || !older
+                .sensitive_fields()
+                .iter()
+                .all(|it| labeled.contains(it))
+    }
+}
+
+/// Whether `whole` has all the members of `part`. As a string or as JSON, a struct would have any.
+fn is_part_of(part: &DataType, whole: &DataType) -> bool {
+    match (part, whole) {
+        (DataType::Struct(parts), DataType::Struct(members)) => parts.iter().all(|(name, part)| {
+            let mut members = members.iter();
+            members.any(|(member, whole)| member == name && is_part_of(part, whole))
+        }),
+        (DataType::List(part), DataType::List(whole))
+        | (DataType::Map(_, part), DataType::Map(_, whole)) => is_part_of(part, whole),
+        _ => !matches!(
+            whole,
+            DataType::Struct(_) | DataType::List(_) | DataType::Map(..)
+        ),
     }
 }

@@ -96,11 +96,12 @@ impl SbomComponent {
             .iter()
             .filter(|field| fields.contains(&field.name))
         {
-            let category = field
-                .sensitivity
-                .pii
-                .as_ref()
-                .map_or_else(|| "sensitive".to_owned(), |pii| format!("pii({pii})"));
+            let categories =
+                Vec::from_iter(field.pii_categories().cloned().collect::<BTreeSet<_>>());
+            let category = match categories.as_slice() {
+                [] => "sensitive".to_owned(),
+                all => format!("pii({})", all.join(", ")),
+            };
             let entry = format!("{}: {category}", field.name);
             if !self.sensitive.contains(&entry) {
                 self.sensitive.push(entry);

@@ -41,7 +41,18 @@ impl SharedColumn {
         } else if both(DataType::is_numeric) {
             ArrowType::Decimal256(76, scale(before).max(scale(after)))
         } else if both(|ty| matches!(ty, DataType::Date | DataType::Timestamp { .. })) {
-            ArrowType::Timestamp(TimeUnit::Microsecond, None)
+            let has_nanos = [own, to_arrow(after)]
+                .iter()
+                .any(|ty| matches!(ty, ArrowType::Timestamp(TimeUnit::Nanosecond, _)));
+            let unit = if has_nanos {
+                TimeUnit::Nanosecond
+            } else {
+                TimeUnit::Microsecond
+            };
+            ArrowType::Timestamp(unit, None)
+        } else if both(|ty| matches!(ty, DataType::String | DataType::Binary)) {
+            // As text, bytes would equal their own encoding.
+            ArrowType::BinaryView
         } else {
             ArrowType::Utf8
         };

@@ -4,8 +4,8 @@
 //! it reads. So the values of a source are only shown if the old version reads it in the same way.
 
 use super::WorkspaceVersion;
-use runi_model::contract::Contract;
 use runi_model::ir::{Pipeline, SourceNode};
+use std::path::Path;
 
 /// What the new version can get into a dataset, apart from what the old version already shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,9 +15,26 @@ pub(super) enum Exposure {
     Values,
     /// Another input, which may be any file. Even an error could quote it.
     Input,
+    /// Rows that a sensitive value selects, although the old version denies inference.
+    DeniedInference,
+    /// A file outside of the workspace that the old version does not read.
+    OutsideFile,
 }
 
 impl Exposure {
+    /// Why the dataset must not be computed, because even its row counts could spell out a secret.
+    pub(super) fn refusal(self) -> Option<&'static str> {
+        match self {
+            Self::None | Self::Values | Self::Input => None,
+            Self::DeniedInference => {
+                Some("its rows depend on sensitive values, and the old version denies inference")
+            }
+            Self::OutsideFile => Some(
+                "it depends on a file outside of the workspace that the old version does not read",
+            ),
+        }
+    }
+
     /// The exposure of a scenario of `head`, apart from that of its upstream datasets.
     pub(super) fn of(
         pipeline: &Pipeline,
@@ -25,9 +42,6 @@ impl Exposure {
         head: &WorkspaceVersion<'_>,
         is_changed: bool,
     ) -> Self {
-        let mut scenarios = head.workspace.scenarios();
-        let releases = scenarios.any(|(_, it)| it.slug == pipeline.slug && !it.releases.is_empty());
-
         let sources = pipeline.sources().filter(|(_, source)| !source.previous);
         let exposures = sources.map(|(node, source)| {
             // The compiler carries labels along references by name, whatever the format.
@@ -39,36 +53,45 @@ impl Exposure {
             let known = base.pipelines.iter().flat_map(Pipeline::sources);
             let known = known.filter(|(_, other)| other.location == source.location);
             let closest = known.map(|(_, other)| Self::of_source(other, source)).min();
-            closest.unwrap_or(Self::Input)
+            let is_outside = !is_dataset && Path::new(&source.location.path).is_absolute();
+            closest.unwrap_or(if is_outside {
+                Self::OutsideFile
+            } else {
+                Self::Input
+            })
         });
 
-        let own = if releases && is_changed {
-            Self::Values
-        } else {
-            Self::None
+        let own = match is_changed {
+            true => Self::of_changed_scenario(&pipeline.slug, base, head),
+            false => Self::None,
         };
         exposures.fold(own, Self::max)
     }
 
-    fn of_source(before: &SourceNode, after: &SourceNode) -> Self {
-        match (&before.contract, &after.contract) {
-            (Some(old), Some(new)) if reads_alike(&old.contract, &new.contract) => Self::None,
+    fn of_changed_scenario(
+        slug: &str,
+        base: &WorkspaceVersion<'_>,
+        head: &WorkspaceVersion<'_>,
+    ) -> Self {
+        let mut scenarios = head.workspace.scenarios().map(|(_, facts)| facts);
+        let Some(facts) = scenarios.find(|it| it.slug == slug) else {
+            return Self::None;
+        };
+
+        let mut earlier = base.workspace.scenarios();
+        let is_denied = base.workspace.manifest().denies_inference
+            || earlier.any(|(_, it)| it.slug == slug && it.denies_inference);
+        match (facts.selects_rows_by_sensitive_values(), is_denied) {
+            (true, true) => Self::DeniedInference,
+            (false, _) if facts.releases.is_empty() => Self::None,
             _ => Self::Values,
         }
     }
-}
 
-/// Whether `new` reads the same columns as `old`, and keeps their labels.
-fn reads_alike(old: &Contract, new: &Contract) -> bool {
-    let names = |contract: &Contract| -> Vec<String> {
-        contract.fields.iter().map(|it| it.name.clone()).collect()
-    };
-    let labeled = new.sensitive_fields();
-
-    names(old) == names(new)
-        && old.renamed == new.renamed
-        && old
-            .sensitive_fields()
-            .iter()
-            .all(|name| labeled.contains(name))
+    fn of_source(before: &SourceNode, after: &SourceNode) -> Self {
+        match (&before.contract, &after.contract) {
+            (Some(old), Some(new)) if !new.contract.reveals_more_than(&old.contract) => Self::None,
+            _ => Self::Values,
+        }
+    }
 }

@@ -1,7 +1,8 @@
 //! Matches the differing rows of two tables by their key, with a sort-merge join.
 
 use super::columns::SharedColumn;
-use super::tables::{ColumnValues, TableComparison};
+use super::scan::ColumnValues;
+use super::tables::TableComparison;
 use crate::table::texts;
 use crate::view::HIDDEN;
 use arrow::error::ArrowError;

@@ -8,6 +8,7 @@
 mod columns;
 mod exposure;
 mod matching;
+mod scan;
 mod staging;
 mod tables;
 
@@ -345,10 +346,14 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
 
     /// Compares a dataset once, after those that it is computed from.
     fn verdict(&mut self, index: usize) -> Result<Verdict, EngineError> {
+        if let Some(known) = self.verdicts.get(&index) {
+            return Ok(*known);
+        }
+
         // Both versions together can form a cycle, which then finds this pessimistic verdict.
         let mut verdict = Verdict::UNKNOWN;
-        let (Some(dataset), None) = (self.datasets.get(index), self.verdicts.get(&index)) else {
-            return Ok(self.verdicts.get(&index).copied().unwrap_or(verdict));
+        let Some(dataset) = self.datasets.get(index) else {
+            return Ok(verdict);
         };
         self.verdicts.insert(index, verdict);
 
@@ -423,6 +428,10 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         exposure: Exposure,
     ) -> Result<(TableDiff, Vec<String>), Obstacle> {
         self.require_both_versions(dataset)?;
+        if let Some(reason) = exposure.refusal() {
+            return Err(Obstacle::Failed(reason.to_owned()));
+        }
+
         let mut comparison = self.stage(dataset).map_err(|obstacle| match obstacle {
             Obstacle::Failed(_) if exposure == Exposure::Input => Obstacle::Failed(
                 "it reads a new input, and a version fails; `runi run` shows why".to_owned(),
@@ -451,7 +460,8 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         let mut notes = Vec::from_iter(notes.collect::<BTreeSet<_>>());
         if exposure != Exposure::None && self.samples > 0 && table.differing_rows() > 0 {
             notes.push(
-                "no samples, because the change affects how sources are read or labeled".to_owned(),
+                "no samples, because the change could reveal values that the old version hides"
+                    .to_owned(),
             );
         }
         Ok((table, notes))
@@ -477,12 +487,12 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         }
 
         let [before, after] = tables;
-        Ok(compare_tables(
-            before.as_ref(),
-            after.as_ref(),
-            &comparison,
-            &self.head.options,
-        )?)
+        let options = &self.head.options;
+        let mut table = compare_tables(before.as_ref(), after.as_ref(), &comparison, options)?;
+
+        // Another tool has other types.
+        table.retyped_columns.clear();
+        Ok(table)
     }
 
     fn staged_table(&self, side: Side, dataset: &Dataset<'v>) -> Option<StoredTable> {
@@ -539,7 +549,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
 }
 
 /// Whether a type or the order of columns has changed. Equal values can then give other results
-/// downstream, as in a division.
+/// downstream, as in a division or a `union`.
 fn has_other_columns(dataset: &Dataset<'_>) -> bool {
     let [before, after] = Side::BOTH.map(|side| {
         let columns = dataset.writers(side).iter().flat_map(|it| &it.sink.columns);

@@ -4,6 +4,7 @@
 use super::{Dataset, Obstacle, Side, StoredTable, VersionComparison};
 use crate::capture::INVALID;
 use crate::pipelines;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
 use runi_io::StorageError;
 use runi_io::secret::SecretOrigin;
@@ -154,7 +155,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         }
         if self.staging.directory.is_none() {
             let directory = TempDirectory::create(&self.head.options.root);
-            self.staging.directory = Some(directory.map_err(runi_engine::EngineError::from)?);
+            self.staging.directory = Some(directory.map_err(EngineError::from)?);
         }
 
         let mut staged = pipeline.clone();
@@ -233,7 +234,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         }
 
         // Staged rows lack other intervals, and files that no scenario writes.
-        let has_other_files = self.has_other_files(side, source, &datasets);
+        let has_other_files = self.has_other_files(side, source, &datasets)?;
         let is_partial = has_other_files
             || datasets
                 .iter()
@@ -264,25 +265,33 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
     }
 
     /// Whether a glob or a directory has files that do not belong to `datasets`.
-    fn has_other_files(&self, side: Side, source: &SourceNode, datasets: &[&Dataset<'v>]) -> bool {
+    fn has_other_files(
+        &self,
+        side: Side,
+        source: &SourceNode,
+        datasets: &[&Dataset<'v>],
+    ) -> Result<bool, EngineError> {
         let writers = datasets.iter().flat_map(|it| it.writers(side));
         let outputs: Vec<String> = writers
             .map(|writer| writer.sink.dataset_location().of_all_intervals().path)
             .collect();
         if outputs.contains(&source.location.path) {
-            return false;
+            return Ok(false);
         }
 
         let options = &self.version(side).options;
         let spec = SourceSpec::of("upstream", &source.location, None, &options.root);
-        let files = options.connectors.files(&spec).unwrap_or_default();
+        let files = match options.connectors.files(&spec) {
+            Err(StorageError::NoInput { .. }) => Vec::new(),
+            listed => listed?,
+        };
 
         let is_output = |file: &str| {
             outputs
                 .iter()
                 .any(|path| file.starts_with(literal_prefix(path)))
         };
-        files.iter().any(|file| !is_output(&file.name))
+        Ok(files.iter().any(|file| !is_output(&file.name)))
     }
 
     fn is_stored(&self, side: Side, source: &SourceNode) -> bool {

@@ -2,27 +2,27 @@
 //!
 //! A first pass hashes each row, and cancels equal hashes. Only if some remain, a second pass
 //! collects their rows, for `matching`. It is repeated for each partition of the keys if they do not
-//! fit into memory, so a comparison needs 8 bytes for each row and 32 for each differing one.
+//! fit into memory, so a comparison needs 8 bytes for each row and 32 for each differing one. A table
+//! that fits into memory is read only once.
 
 use super::columns::SharedColumn;
 use super::matching::RowMatcher;
+use super::scan::{ColumnValues, TableScan, failed, into_inner, lock};
 use crate::golden::key_of;
 use crate::view::sensitive_outputs;
-use arrow::array::{ArrayRef, BooleanArray};
-use arrow::compute::{concat, filter};
-use arrow::error::ArrowError;
-use arrow::row::{RowConverter, Rows, SortField};
+use ahash::{HashMap, HashSet, RandomState};
+use arrow::array::{ArrayRef, BooleanArray, new_empty_array};
+use arrow::compute::concat;
 use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
-use runi_io::source::{ReadOptions, SourceSpec};
 use runi_lang::workspace::Workspace;
-use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
-use runi_model::data_diff::TableDiff;
+use runi_model::data_diff::{RetypedColumn, TableDiff};
 use runi_model::ir::{DataLocation, Pipeline, SinkNode};
 use runi_model::schema::{Column, Schema};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The maximum number of columns in an inferred key.
@@ -58,7 +58,7 @@ impl StoredTable {
     }
 
     /// The columns under the names by which they are compared.
-    fn renamed_schema(&self) -> Schema {
+    pub(super) fn renamed_schema(&self) -> Schema {
         let mut schema = self.schema.clone();
         for column in &mut schema.columns {
             if let Some(name) = self.renames.get(&column.name) {
@@ -132,271 +132,174 @@ pub(super) fn compare_tables(
     let (ignored, columns): (Vec<_>, Vec<_>) =
         shared.partition(|column| comparison.ignored.contains(&column.name));
 
-    let pair = TablePair {
-        tables: [before, after],
-        columns: &columns,
-        hasher: RandomState::new(),
-        options,
-    };
+    let retyped = new.columns.iter().filter_map(|column| {
+        let earlier = old.get(&column.name).filter(|it| it.ty != column.ty)?;
+        Some(RetypedColumn {
+            name: column.name.clone(),
+            before: earlier.ty.clone(),
+            after: column.ty.clone(),
+        })
+    });
     let mut diff = TableDiff {
         added_columns: only_in(new, old),
         removed_columns: only_in(old, new),
+        retyped_columns: retyped.collect(),
         ignored_columns: ignored.into_iter().map(|column| column.name).collect(),
         ..TableDiff::default()
     };
-    pair.compare_rows(comparison, &mut diff)?;
+
+    let hasher = RandomState::new();
+    let scans = [before, after].map(|table| TableScan {
+        table,
+        columns: &columns,
+        hasher: &hasher,
+        options,
+        cache: None,
+    });
+    compare_rows(scans, comparison, &mut diff)?;
     Ok(diff)
 }
 
 /// The rows of one table that the other lacks, as their hashes and the number of copies.
-type Surplus = HashMap<u64, u64>;
+type Surplus = HashMap<u64, AtomicU64>;
 
-/// The values of the shared columns in some rows.
-pub(super) struct ColumnValues {
-    pub(super) columns: Vec<ArrayRef>,
-    pub(super) rows: usize,
+fn copies(surplus: &Surplus) -> u64 {
+    surplus.values().map(|copies| copies.load(Relaxed)).sum()
 }
 
-impl ColumnValues {
-    /// Encodes the columns at `positions`, so that rows can be hashed and sorted as bytes.
-    pub(super) fn encode(&self, positions: &[usize]) -> Result<Rows, ArrowError> {
-        // Without any column, there would be no rows.
-        let constant: ArrayRef = Arc::new(BooleanArray::new_null(self.rows));
-        let chosen = positions.iter().filter_map(|it| self.columns.get(*it));
-        let columns: Vec<ArrayRef> = chosen.cloned().chain([constant]).collect();
+fn compare_rows(
+    [mut before, mut after]: [TableScan<'_>; 2],
+    comparison: &TableComparison,
+    diff: &mut TableDiff,
+) -> Result<(), EngineError> {
+    let ((old, old_bytes), (new, new_bytes)) = (before.load()?, after.load()?);
+    (diff.rows_before, diff.rows_after) = (old.len() as u64, new.len() as u64);
 
-        let fields = columns
-            .iter()
-            .map(|it| SortField::new(it.data_type().clone()));
-        RowConverter::new(fields.collect())?.convert_columns(&columns)
+    let (removed, added) = rayon::join(|| surplus(&old, &new), || surplus(&new, &old));
+    drop((old, new));
+    if removed.is_empty() && added.is_empty() {
+        return Ok(());
     }
+
+    let columns = after.columns;
+    let position = |name: &String| columns.iter().position(|it| it.name == *name);
+    let declared: Option<Vec<usize>> = comparison.key.iter().map(position).collect();
+    let mut key = declared.unwrap_or_default();
+    if key.is_empty() && !removed.is_empty() && !added.is_empty() {
+        key = infer_key(&before, &after)?;
+        diff.is_key_inferred = !key.is_empty();
+    }
+    let mut matcher = RowMatcher::new(columns, key, comparison);
+
+    let differing = copies(&removed) + copies(&added);
+    let row_bytes = (old_bytes + new_bytes) as u64 / (diff.rows_before + diff.rows_after);
+    // Half of the memory may hold the tables. The strings of one partition must also fit into a single
+    // Arrow array.
+    let memory = (after.options.memory_limit / 2).clamp(1, 1 << 31) as u64;
+    let partitions = (differing * row_bytes * COPIES).div_ceil(memory).max(1);
+
+    for partition in 0..partitions {
+        let old = collect(&before, &removed, matcher.group(), (partition, partitions))?;
+        let new = collect(&after, &added, matcher.group(), (partition, partitions))?;
+        matcher.add(&old, &new).map_err(failed)?;
+    }
+
+    // Otherwise these rows would silently count as equal.
+    for (scan, surplus) in [(&before, &removed), (&after, &added)] {
+        if let Some(table) = scan.table.filter(|_| copies(surplus) > 0) {
+            return Err(EngineError::Other {
+                context: format!("cannot compare `{}`", table.location.path),
+                message: "its rows differ between two reads, as in a view that calls `now()` or \
+                          `random()`"
+                    .to_owned(),
+            });
+        }
+    }
+
+    matcher.finish(diff);
+    Ok(())
 }
 
-struct TablePair<'a> {
-    /// The old and the new table.
-    tables: [Option<&'a StoredTable>; 2],
-    columns: &'a [SharedColumn],
-    hasher: RandomState,
-    options: &'a RunOptions,
-}
+/// The shortest run of leading columns, without floats, that is unique in both tables. Tables
+/// usually start with their ID, and aggregates with their groups.
+fn infer_key(before: &TableScan<'_>, after: &TableScan<'_>) -> Result<Vec<usize>, EngineError> {
+    let exact = after.columns.iter().enumerate();
+    let exact = exact.filter(|(_, column)| column.tolerance.is_none());
+    let limit = MAX_KEY_COLUMNS.min(after.columns.len().saturating_sub(1));
 
-impl TablePair<'_> {
-    fn compare_rows(
-        &self,
-        comparison: &TableComparison,
-        diff: &mut TableDiff,
-    ) -> Result<(), EngineError> {
-        let [before, after] = self.tables;
-        let all: Vec<usize> = (0..self.columns.len()).collect();
-        let ((old, old_bytes), (new, new_bytes)) = (
-            self.sorted_hashes(before, &all)?,
-            self.sorted_hashes(after, &all)?,
-        );
-        (diff.rows_before, diff.rows_after) = (old.len() as u64, new.len() as u64);
-
-        let (mut removed, mut added) = (surplus(&old, &new), surplus(&new, &old));
-        drop((old, new));
-        if removed.is_empty() && added.is_empty() {
-            return Ok(());
-        }
-
-        let mut key = self.positions(&comparison.key).unwrap_or_default();
-        if key.is_empty() && !removed.is_empty() && !added.is_empty() {
-            key = self.infer_key()?;
-            diff.is_key_inferred = !key.is_empty();
-        }
-        let mut matcher = RowMatcher::new(self.columns, key, comparison);
-
-        let differing: u64 = removed.values().chain(added.values()).sum();
-        let row_bytes = (old_bytes + new_bytes) / (diff.rows_before + diff.rows_after);
-        // The strings of one partition must also fit into a single Arrow array.
-        let memory = self.options.memory_limit.clamp(1, 1 << 31) as u64;
-        let partitions = (differing * row_bytes * COPIES).div_ceil(memory).max(1);
-
-        for partition in 0..partitions {
-            let is_wanted = |group: u64| group % partitions == partition;
-            let old = self.collect(before, &mut removed, matcher.group(), is_wanted)?;
-            let new = self.collect(after, &mut added, matcher.group(), is_wanted)?;
-            matcher.add(&old, &new).map_err(failed)?;
-        }
-
-        // Otherwise these rows would silently count as equal.
-        for (table, surplus) in [(before, &removed), (after, &added)] {
-            if let Some(table) = table.filter(|_| surplus.values().any(|copies| *copies > 0)) {
-                return Err(EngineError::Other {
-                    context: format!("cannot compare `{}`", table.location.path),
-                    message: "its rows differ between two reads, as in a view that calls `now()` \
-                              or `random()`"
-                        .to_owned(),
-                });
-            }
-        }
-
-        matcher.finish(diff);
-        Ok(())
-    }
-
-    fn positions(&self, names: &[String]) -> Option<Vec<usize>> {
-        let position = |name: &String| self.columns.iter().position(|it| it.name == *name);
-        names.iter().map(position).collect()
-    }
-
-    /// The hashes of the columns at `positions` in all rows, and the size of these in bytes.
-    fn sorted_hashes(
-        &self,
-        table: Option<&StoredTable>,
-        positions: &[usize],
-    ) -> Result<(Vec<u64>, u64), EngineError> {
-        let (mut hashes, mut bytes) = (Vec::new(), 0);
-        let last = positions.iter().max().map_or(0, |last| last + 1);
-
-        self.scan(table, last, |values| {
-            let rows = values.encode(positions)?;
-            bytes += rows.size() as u64;
-            hashes.extend(rows.iter().map(|row| self.hasher.hash_one(row.as_ref())));
-            Ok(())
-        })?;
-        hashes.sort_unstable();
-        Ok((hashes, bytes))
-    }
-
-    /// The shortest run of leading columns, without floats, that is unique in both tables. Tables
-    /// usually start with their ID, and aggregates with their groups.
-    fn infer_key(&self) -> Result<Vec<usize>, EngineError> {
-        let exact = self.columns.iter().enumerate();
-        let exact = exact.filter(|(_, column)| column.tolerance.is_none());
-        let limit = MAX_KEY_COLUMNS.min(self.columns.len().saturating_sub(1));
-
-        let mut key = Vec::new();
-        'candidates: for (position, _) in exact.take(limit) {
-            key.push(position);
-            for table in self.tables {
-                let (hashes, _) = self.sorted_hashes(table, &key)?;
-                if hashes.chunk_by(u64::eq).any(|copies| copies.len() > 1) {
-                    continue 'candidates;
-                }
-            }
+    let mut key = Vec::new();
+    for (position, _) in exact.take(limit) {
+        key.push(position);
+        if is_unique(before, &key)? && is_unique(after, &key)? {
             return Ok(key);
         }
-        Ok(Vec::new())
     }
-
-    /// Takes those rows out of `surplus` for which the hash of the columns `group` is wanted.
-    fn collect(
-        &self,
-        table: Option<&StoredTable>,
-        surplus: &mut Surplus,
-        group: &[usize],
-        is_wanted: impl Fn(u64) -> bool,
-    ) -> Result<ColumnValues, EngineError> {
-        let all: Vec<usize> = (0..self.columns.len()).collect();
-        let empty = |column: &SharedColumn| vec![arrow::array::new_empty_array(&column.ty)];
-        let mut parts: Vec<Vec<ArrayRef>> = self.columns.iter().map(empty).collect();
-        let mut rows = 0;
-
-        self.scan(table.filter(|_| !surplus.is_empty()), all.len(), |values| {
-            let (whole, groups) = (values.encode(&all)?, values.encode(group)?);
-            let mut take = |row: &[u8], group: &[u8]| {
-                let copies = surplus.get_mut(&self.hasher.hash_one(row));
-                let copies = copies.filter(|it| **it > 0 && is_wanted(self.hasher.hash_one(group)));
-                copies.map(|copies| *copies -= 1).is_some()
-            };
-            let taken: BooleanArray = std::iter::zip(&whole, &groups)
-                .map(|(row, group)| Some(take(row.as_ref(), group.as_ref())))
-                .collect();
-
-            rows += taken.true_count();
-            for (parts, column) in parts.iter_mut().zip(&values.columns) {
-                parts.push(filter(column, &taken)?);
-            }
-            Ok(())
-        })?;
-
-        let join =
-            |parts: Vec<ArrayRef>| concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>());
-        let columns = parts.into_iter().map(join).collect::<Result<_, _>>();
-        Ok(ColumnValues {
-            columns: columns.map_err(failed)?,
-            rows,
-        })
-    }
-
-    /// Calls `each` with the first `count` shared columns of each batch.
-    fn scan(
-        &self,
-        table: Option<&StoredTable>,
-        count: usize,
-        mut each: impl FnMut(ColumnValues) -> Result<(), ArrowError>,
-    ) -> Result<(), EngineError> {
-        let Some(table) = table else {
-            return Ok(());
-        };
-        let names = runi_io::types::to_arrow_schema(&table.renamed_schema());
-        let contract = reading_contract(&table.schema);
-        let spec = SourceSpec {
-            hashes_content: false,
-            interrupt: &self.options.interrupt,
-            ..SourceSpec::of(
-                "output",
-                &table.location,
-                Some(&contract),
-                &self.options.root,
-            )
-        };
-        let source = self
-            .options
-            .connectors
-            .read(&spec, &ReadOptions::default())?;
-
-        while let Some(mut piece) = source.reader.next()? {
-            while let Some(decoded) = piece.next_batch()? {
-                if self.options.interrupt.load(Relaxed) {
-                    return Err(EngineError::Interrupted);
-                }
-                if !decoded.failures.is_empty() || !decoded.malformed.is_empty() {
-                    let problem = "has values that do not fit the types of its columns";
-                    return Err(spec.bad_input(&table.location.path, problem).into());
-                }
-
-                let batch = &decoded.rows.batch;
-                let columns = self
-                    .columns
-                    .iter()
-                    .take(count)
-                    .map(|it| it.values(batch.column(names.index_of(&it.name)?)));
-                let values = ColumnValues {
-                    columns: columns.collect::<Result<_, _>>().map_err(failed)?,
-                    rows: batch.num_rows(),
-                };
-                each(values).map_err(failed)?;
-            }
-        }
-        Ok(())
-    }
+    Ok(Vec::new())
 }
 
-fn reading_contract(schema: &Schema) -> Contract {
-    let field = |column: &Column| {
-        let mut field = Field::new(&column.name, column.ty.clone());
-        // Labels stop the errors of a source from quoting its content.
-        field.sensitivity.pii = Some("other".to_owned());
-        field
+fn is_unique(scan: &TableScan<'_>, key: &[usize]) -> Result<bool, EngineError> {
+    let seen = Mutex::new(HashSet::default());
+    let flow = scan.for_each(&|batch| {
+        let hashes = batch.values.hashes(key.iter().copied(), scan.hasher)?;
+        let mut seen = lock(&seen);
+        Ok(match hashes.into_iter().all(|hash| seen.insert(hash)) {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        })
+    })?;
+    Ok(flow.is_continue())
+}
+
+/// Takes those rows out of `surplus` whose values in the columns `group` belong to one of `count`
+/// partitions.
+fn collect(
+    scan: &TableScan<'_>,
+    surplus: &Surplus,
+    group: &[usize],
+    (partition, count): (u64, u64),
+) -> Result<ColumnValues, EngineError> {
+    let take = |hash: &u64| {
+        let copies = surplus.get(hash);
+        copies.is_some_and(|it| {
+            it.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1))
+                .is_ok()
+        })
     };
 
-    Contract {
-        fields: schema.columns.iter().map(field).collect(),
-        drift: DriftPolicy {
-            retyped: OnFail::Warn,
-            ..DriftPolicy::default()
-        },
-        ..Contract::new("Output")
+    let parts = Mutex::new(Vec::new());
+    if !surplus.is_empty() {
+        let _ = scan.for_each(&|batch| {
+            let group = group.iter().copied().filter(|_| count > 1);
+            let groups = batch.values.hashes(group, scan.hasher)?;
+            let taken = std::iter::zip(&batch.hashes, groups)
+                .map(|(row, group)| group % count == partition && take(row));
+
+            let part = batch
+                .values
+                .filter(&BooleanArray::new(taken.collect(), None))?;
+            lock(&parts).push(part);
+            Ok(ControlFlow::Continue(()))
+        })?;
     }
+
+    let parts = into_inner(parts);
+    let join = |(position, column): (usize, &SharedColumn)| {
+        let empty = new_empty_array(&column.ty);
+        let arrays = parts.iter().filter_map(|part| part.columns.get(position));
+        let arrays: Vec<_> = arrays.chain([&empty]).map(AsRef::as_ref).collect();
+        concat(&arrays)
+    };
+    let columns: Result<Vec<ArrayRef>, _> = scan.columns.iter().enumerate().map(join).collect();
+    Ok(ColumnValues {
+        columns: columns.map_err(failed)?,
+        rows: parts.iter().map(|part| part.rows).sum(),
+    })
 }
 
 /// The hashes that are more often in `own` than in `other`. Both must be sorted.
 fn surplus(own: &[u64], other: &[u64]) -> Surplus {
     let mut others = other.chunk_by(u64::eq).peekable();
-    let mut surplus = Surplus::new();
+    let mut surplus = Surplus::default();
 
     for copies in own.chunk_by(u64::eq) {
         while others.next_if(|it| it.first() < copies.first()).is_some() {}
@@ -404,17 +307,10 @@ fn surplus(own: &[u64], other: &[u64]) -> Surplus {
         let more = copies.len().saturating_sub(matched.map_or(0, <[u64]>::len));
 
         if let Some(hash) = copies.first().filter(|_| more > 0) {
-            surplus.insert(*hash, more as u64);
+            surplus.insert(*hash, AtomicU64::new(more as u64));
         }
     }
     surplus
-}
-
-/// Arrow's own message may quote a value.
-fn failed(_: ArrowError) -> EngineError {
-    EngineError::context("cannot compare the rows")(
-        "a value does not fit the type of the other table",
-    )
 }
 
 #[cfg(test)]
@@ -422,6 +318,7 @@ mod tests {
     use super::*;
     use runi_connectors::file_connectors;
     use runi_model::types::DataType;
+    use runi_model::types::TimeUnit;
 
     /// Compares two CSV texts with the columns `id`, `name` and `value`. `types` are those of `value`.
     fn compare(rows: [&str; 2], types: [DataType; 2], key: &[&str], memory: usize) -> TableDiff {
@@ -471,7 +368,7 @@ mod tests {
     #[test]
     fn counts_equal_those_of_two_maps_whatever_the_memory() {
         for seed in 0..20 {
-            let hasher = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default();
+            let hasher = RandomState::with_seeds(1, 2, 3, 4);
             let table = |side: u64| -> BTreeMap<u64, u64> {
                 let values = (0..60).map(|id| (id, hasher.hash_one((seed, side, id)) % 4));
                 values.filter(|(_, value)| *value > 0).collect()
@@ -506,9 +403,10 @@ mod tests {
             "1,a,0.30000000000000004\n1,a,1\n2,b,6\n",
         ];
 
-        let diff = compare(rows, FLOATS, &[], 1 << 20);
-
-        assert_eq!((counts(&diff), diff.key.len()), ([1, 3, 0], 0));
+        for memory in [1 << 20, 200] {
+            let diff = compare(rows, FLOATS, &[], memory);
+            assert_eq!((counts(&diff), diff.key.len()), ([1, 3, 0], 0));
+        }
     }
 
     #[test]
@@ -517,6 +415,7 @@ mod tests {
             precision: 30,
             scale: 2,
         };
+        let time = |unit| DataType::Timestamp { unit, zone: None };
         for (before, after, types, changed) in [
             (
                 "9007199254740993",
@@ -534,6 +433,13 @@ mod tests {
             ("1000000.00", "1000000.01", FLOATS, 1),
             ("NaN", "NaN", FLOATS, 0),
             ("0", "", FLOATS, 1),
+            ("ff", "ff", [DataType::String, DataType::Binary], 1),
+            (
+                "2026-01-05T10:00:00.000000001",
+                "2026-01-05T10:00:00",
+                [time(TimeUnit::Nanosecond), time(TimeUnit::Microsecond)],
+                1,
+            ),
         ] {
             let rows = [format!("1,a,{before}\n"), format!("1,a,{after}\n")];
             let diff = compare([&rows[0], &rows[1]], types, &["id"], 1 << 20);

@@ -119,7 +119,7 @@ impl ColumnGenerator {
             ValueSource::Own(domain) => domain.values(picks, &self.ty, self.seed),
             ValueSource::Reference { target, rows, .. } => {
                 let row = |pick: &ValuePick| match *pick {
-                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Null | ValuePick::Number(_) | ValuePick::Edge(_) => None,
                     ValuePick::Any(hash) | ValuePick::Unusual(hash) => Some(below(hash, *rows)),
                     ValuePick::Nth(row) => Some(row),
                 };

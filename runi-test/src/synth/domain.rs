@@ -11,7 +11,7 @@ use arrow::array::{
     StringViewBuilder, StructArray, UInt32Array, UInt64Array, new_null_array,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
-use arrow::compute::take;
+use arrow::compute::{interleave, take};
 use arrow::datatypes::DataType as ArrowType;
 use runi_formats::plain;
 use runi_io::types::to_arrow;
@@ -51,6 +51,8 @@ pub(super) enum ValuePick {
     Nth(u64),
     /// This value of [`NumberDomain`].
     Number(i128),
+    /// A nested value whose parts all have their boundary value with this index.
+    Edge(usize),
 }
 
 pub(super) enum ValueDomain {
@@ -143,11 +145,36 @@ impl ValueDomain {
             Self::Strings(_, edges) => Arc::new(StringViewArray::from_iter_values(edges)),
             Self::OneOf(values) => Arc::clone(values),
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
-            // The hash 0 gives the fewest items.
-            Self::List(..) | Self::Map(..) | Self::Struct(_) | Self::NotNull(_) => {
-                self.values(&[ValuePick::Any(0)], ty, 0)?
+            Self::NotNull(domain) => domain.edges(ty)?,
+            Self::List(..) | Self::Map(..) | Self::Struct(_) => {
+                // The hash 0 gives the fewest items.
+                let mut picks = vec![ValuePick::Any(0)];
+                picks.extend((0..self.edge_count(ty)?).map(ValuePick::Edge));
+                self.values(&picks, ty, 0)?
             }
         })
+    }
+
+    /// The number of nested values that it takes to have each boundary value of each part.
+    fn edge_count(&self, ty: &ArrowType) -> Result<usize> {
+        match (self, ty) {
+            (Self::NotNull(domain), _) => domain.edge_count(ty),
+            (Self::List(item, _), ArrowType::List(field)) => item.edge_count(field.data_type()),
+            (Self::Map(_, value), ArrowType::Map(entries, _)) => match entries.data_type() {
+                ArrowType::Struct(fields) if let Some(field) = fields.last() => {
+                    value.edge_count(field.data_type())
+                }
+                _ => Ok(0),
+            },
+            (Self::Struct(parts), ArrowType::Struct(fields)) => {
+                let mut parts = parts.iter().zip(fields);
+                parts.try_fold(0, |most, (part, field)| {
+                    Ok(part.edge_count(field.data_type())?.max(most))
+                })
+            }
+            (Self::List(..) | Self::Map(..) | Self::Struct(_), _) => Ok(0),
+            _ => Ok(self.edges(ty)?.len()),
+        }
     }
 
     /// Builds an array with one value per pick. `seed` shuffles the values of [`ValuePick::Nth`].
@@ -157,10 +184,18 @@ impl ValueDomain {
         ty: &ArrowType,
         seed: u64,
     ) -> Result<ArrayRef> {
+        let is_scalar = matches!(
+            self,
+            Self::Numbers(_) | Self::Strings(..) | Self::OneOf(_) | Self::Bytes
+        );
+        if is_scalar && picks.iter().any(|pick| matches!(pick, ValuePick::Edge(_))) {
+            return self.values_with_edges(picks, ty, seed);
+        }
+
         Ok(match (self, ty) {
             (Self::Numbers(numbers), _) => {
                 let value = |pick: &ValuePick| match *pick {
-                    ValuePick::Null => None,
+                    ValuePick::Null | ValuePick::Edge(_) => None,
                     ValuePick::Any(hash) => Some(numbers.any(hash)),
                     ValuePick::Unusual(hash) => Some(numbers.unusual(hash)),
                     ValuePick::Nth(number) => Some(numbers.nth(number, seed)),
@@ -172,7 +207,7 @@ impl ValueDomain {
             (Self::Strings(texts, edges), _) => string_values(texts, edges, picks, seed)?,
             (Self::OneOf(values), _) => {
                 let at = |pick: &ValuePick| match *pick {
-                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Null | ValuePick::Number(_) | ValuePick::Edge(_) => None,
                     ValuePick::Any(hash) | ValuePick::Unusual(hash) => {
                         Some(index(hash, values.len()) as u64)
                     }
@@ -182,7 +217,7 @@ impl ValueDomain {
             }
             (Self::Bytes, _) => {
                 let bytes = |pick: &ValuePick| match *pick {
-                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Null | ValuePick::Number(_) | ValuePick::Edge(_) => None,
                     ValuePick::Any(hash) | ValuePick::Unusual(hash) => Some(hash.to_be_bytes()),
                     ValuePick::Nth(number) => Some(shuffle(number, u64::MAX, seed).to_be_bytes()),
                 };
@@ -225,6 +260,7 @@ impl ValueDomain {
                     ValuePick::Unusual(hash) => {
                         ValuePick::Nth((hash % (1 << 24) + at) % key.count())
                     }
+                    ValuePick::Edge(_) => ValuePick::Nth(0),
                     other => other,
                 });
                 let (_, values) = items(picks, (0, most), |pick, at| value.part(pick, at));
@@ -249,6 +285,27 @@ impl ValueDomain {
         })
     }
 
+    fn values_with_edges(
+        &self,
+        picks: &[ValuePick],
+        ty: &ArrowType,
+        seed: u64,
+    ) -> Result<ArrayRef> {
+        let edges = self.edges(ty)?;
+        let usual = |pick: &ValuePick| match *pick {
+            ValuePick::Edge(_) => ValuePick::Any(0),
+            other => other,
+        };
+        let usual = self.values(&picks.iter().map(usual).collect::<Vec<_>>(), ty, seed)?;
+
+        let source = |(row, pick): (usize, &ValuePick)| match *pick {
+            ValuePick::Edge(index) if !edges.is_empty() => (1, index % edges.len()),
+            _ => (0, row),
+        };
+        let sources: Vec<_> = picks.iter().enumerate().map(source).collect();
+        Ok(interleave(&[&usual, &edges], &sources)?)
+    }
+
     /// The pick of a part with this domain, in a nested value with the pick `whole`.
     fn part(&self, whole: ValuePick, at: u64) -> ValuePick {
         let has_value =
@@ -258,6 +315,7 @@ impl ValueDomain {
             ValuePick::Any(hash) if has_value(hash) => ValuePick::Any(derive(hash, at)),
             ValuePick::Unusual(hash) if has_value(hash) => ValuePick::Unusual(derive(hash, at)),
             ValuePick::Nth(number) => ValuePick::Nth(number % self.count().max(1)),
+            ValuePick::Edge(index) => ValuePick::Edge(index),
             _ => ValuePick::Null,
         }
     }
@@ -309,7 +367,7 @@ fn string_values(
     let mut text = String::new();
     for pick in picks {
         match *pick {
-            ValuePick::Null | ValuePick::Number(_) => column.append_null(),
+            ValuePick::Null | ValuePick::Number(_) | ValuePick::Edge(_) => column.append_null(),
             ValuePick::Nth(number) => column.append_value(starting_with(edges, number, |number| {
                 texts.nth(number, seed)
             })),
@@ -336,7 +394,7 @@ fn items(
     let length = |pick: &ValuePick| match *pick {
         ValuePick::Null | ValuePick::Number(_) => 0,
         ValuePick::Any(hash) | ValuePick::Unusual(hash) => least + below(hash, more + 1),
-        ValuePick::Nth(_) => least.max(1),
+        ValuePick::Nth(_) | ValuePick::Edge(_) => least.max(1),
     };
     let item = &item;
     let items = picks

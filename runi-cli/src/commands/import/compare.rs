@@ -11,7 +11,7 @@ use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use runi_interop::dbt::{CONNECTION, DbtImport, DbtResourceKind, ImportedResource};
 use runi_lang::workspace::Workspace;
-use runi_model::data_diff::DataDiff;
+use runi_model::data_diff::{DataDiff, UncomparedDataset};
 use runi_model::ir::{DataLocation, DatabaseSystem, Pipeline, VALID_FROM, VALID_TO};
 use runi_test::data_diff::{Baseline, StoredTable, WorkspaceVersion, compare_with_baselines};
 use std::path::Path;
@@ -41,8 +41,17 @@ pub(super) fn compare(
     };
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], format, shell)?;
 
-    let imported = import.imported.iter();
-    let baselines: Vec<Baseline> = imported.filter_map(|it| baseline(it, &workspace)).collect();
+    let (mut baselines, mut missing) = (Vec::new(), Vec::new());
+    for resource in import.imported.iter().filter(|it| !it.is_ephemeral) {
+        match (baseline(resource, &workspace), &resource.dataset) {
+            (Some(baseline), _) => baselines.push(baseline),
+            (None, Some(dataset)) => missing.push(UncomparedDataset {
+                name: dataset.clone(),
+                reason: "dbt's catalog does not have its table".to_owned(),
+            }),
+            (None, None) => {}
+        }
+    }
     if baselines.is_empty() {
         return Err(
             CommandError::problems("dbt's catalog has no table that Runi can connect to").hint(
@@ -63,7 +72,9 @@ pub(super) fn compare(
     };
     let mut announce =
         |pipeline: &Pipeline| shell.status(StatusTone::Note, "Running", &pipeline.slug);
-    let diff = compare_with_baselines(&version, &baselines, usize::from(SAMPLES), &mut announce)?;
+    let mut diff =
+        compare_with_baselines(&version, &baselines, usize::from(SAMPLES), &mut announce)?;
+    diff.uncompared.append(&mut missing);
 
     if format == DataFormat::Human {
         print_differences(&diff, shell);
@@ -74,7 +85,10 @@ pub(super) fn compare(
     } else {
         StatusTone::Bad
     };
-    let total = plural(baselines.len() as u64, "table");
+    let total = plural(
+        (diff.datasets.len() + diff.uncompared.len()) as u64,
+        "table",
+    );
     shell.status(
         tone,
         "Compared",

@@ -74,12 +74,6 @@ impl ExpressionRewriter<'_, '_> {
                 }
                 format!("to_char({value}, {pattern})")
             }
-            ("to_char" | "to_date" | "to_timestamp", _, [_, _]) => {
-                return Err(TranslationNote::new(
-                    name,
-                    format!("`{name}` uses different format strings in Runi, such as `%Y-%m-%d`"),
-                ));
-            }
             (_, "trunc", [value, part]) if is_bigquery && text_of(value).is_none() => {
                 self.truncate(unit(&part.to_string())?, value)
             }

@@ -55,12 +55,12 @@ pub(super) fn bare(expr: &Expr) -> String {
     let inner = sql.strip_prefix('(').and_then(|sql| sql.strip_suffix(')'));
     // In `(a) + (b)`, the first parenthesis does not match the last one.
     let is_enclosed = |inner: &&str| {
-        !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, step).is_some()
+        !inner.contains(['\'', '"']) && inner.chars().try_fold(0_usize, paren_depth).is_some()
     };
     inner.filter(is_enclosed).unwrap_or(&sql).to_owned()
 }
 
-fn step(depth: usize, c: char) -> Option<usize> {
+fn paren_depth(depth: usize, c: char) -> Option<usize> {
     (depth + usize::from(c == '(')).checked_sub(usize::from(c == ')'))
 }
 
@@ -156,11 +156,11 @@ impl VisitorMut for ExpressionRewriter<'_, '_> {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<TranslationNote> {
-        match if self.depth == 0 {
-            self.expression(expr)
-        } else {
-            Ok(None)
-        } {
+        if self.depth > 0 {
+            return ControlFlow::Continue(());
+        }
+
+        match self.expression(expr) {
             Err(remark) => return ControlFlow::Break(remark),
             Ok(Some(sql)) if sql.len() > MAX_BYTES => return ControlFlow::Break(too_large()),
             Ok(Some(sql)) => *expr = raw(sql),
@@ -228,23 +228,21 @@ impl ExpressionRewriter<'_, '_> {
             .map_or(DataType::Unknown, |column| column.ty)
     }
 
+    /// The definition of an alias, unless a table has a column with this name.
+    fn lateral_alias(&self, name: &str) -> Option<String> {
+        let mut tables = self.scope.tables.iter();
+        if self.scope.is_incomplete || tables.any(|(_, schema)| schema.get(name).is_some()) {
+            return None;
+        }
+
+        let alias = self.scope.aliases.iter().find(|(alias, _)| alias == name);
+        alias.map(|(_, expr)| operand(expr))
+    }
+
     /// The SQL that replaces an expression whose parts are translated.
     fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, TranslationNote> {
         match expr {
-            Expr::Identifier(name) => {
-                let is_column = self.scope.is_incomplete
-                    || self
-                        .scope
-                        .tables
-                        .iter()
-                        .any(|(_, schema)| schema.get(&name.value).is_some());
-                let alias = self
-                    .scope
-                    .aliases
-                    .iter()
-                    .find(|(alias, _)| *alias == name.value && !is_column);
-                return Ok(alias.map(|(_, expr)| operand(expr)));
-            }
+            Expr::Identifier(name) => return Ok(self.lateral_alias(&name.value)),
             Expr::CompoundIdentifier(parts) => self.translator.unqualify(parts),
             Expr::Value(_) => {
                 return Ok(text_of(expr)
@@ -269,6 +267,15 @@ impl ExpressionRewriter<'_, '_> {
             } => {
                 return self
                     .cast(kind.clone(), expr, &data_type.to_string())
+                    .map(Some);
+            }
+            // In Runi, such a literal would keep its zone.
+            Expr::TypedString(typed)
+                if matches!(typed.data_type, sqlparser::ast::DataType::Timestamp(..)) =>
+            {
+                let text = Expr::Value(typed.value.clone());
+                return self
+                    .cast(CastKind::Cast, &text, &typed.data_type.to_string())
                     .map(Some);
             }
             Expr::Function(function) => return self.function(function),
@@ -409,7 +416,9 @@ impl ExpressionRewriter<'_, '_> {
             | Op::StringConcat
             | Op::And
             | Op::Or => {}
-            Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {}
+            Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {
+                return self.comparison(left, op, right);
+            }
             Op::HashArrow | Op::HashLongArrow if let Some(keys) = path_keys(right) => {
                 let suffix = if *op == Op::HashArrow { "" } else { "_text" };
                 return Some(format!("json_extract_path{suffix}({left}, {keys})"));
@@ -419,6 +428,16 @@ impl ExpressionRewriter<'_, '_> {
         }
 
         None
+    }
+
+    /// DuckDB converts a boolean or a string that is compared with an integer literal.
+    fn comparison(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
+        let is_integer =
+            matches!(right, Expr::Value(_)) && right.to_string().parse::<i64>().is_ok();
+        let is_converted = self.dialect == DbtDialect::DuckDb
+            && is_integer
+            && matches!(self.type_of(left), DataType::Boolean | DataType::String);
+        is_converted.then(|| format!("(cast({left} as int64) {op} {right})"))
     }
 
     /// Whether the warehouse returns a date for this sum, and not a timestamp as Runi does.

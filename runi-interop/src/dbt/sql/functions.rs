@@ -134,9 +134,19 @@ impl ExpressionRewriter<'_, '_> {
     /// name of the aggregate.
     fn aggregate<'n>(&mut self, name: &'n str, arg: &mut Expr) -> &'n str {
         match name {
-            "count_if" | "countif" => {
+            // Without rows, these return 0, and DuckDB returns null.
+            "count_if" | "countif" if !self.dialect.shares_functions() => {
                 *arg = raw(format!("case when {arg} then 1 end"));
                 return "count";
+            }
+            "median" | "quantile_cont" | "percentile_cont"
+                if self.dialect == DbtDialect::DuckDb
+                    && matches!(self.type_of(arg), DataType::Decimal { .. })
+                    && !matches!(arg, Expr::Value(_)) =>
+            {
+                let reason = format!("`{name}` of decimals keeps more digits than in DuckDB");
+                self.remark(name, reason);
+                *arg = raw(format!("cast({arg} as float64)"));
             }
             "avg" | "median" => {
                 let ty = self.type_of(arg);
@@ -172,6 +182,9 @@ impl ExpressionRewriter<'_, '_> {
         Ok(Some(match (name, args) {
             ("iff" | "if", [condition, yes, no]) => {
                 format!("case when {condition} then {yes} else {no} end")
+            }
+            ("sha256", [value]) if self.dialect == DbtDialect::DuckDb => {
+                format!("encode(sha256({value}), 'hex')")
             }
             ("zeroifnull", [value]) => format!("coalesce({value}, 0)"),
             ("nullifzero", [value]) => format!("nullif({value}, 0)"),

@@ -18,11 +18,16 @@ pub(in crate::dbt) fn stored_type(written: &str, dialect: DbtDialect) -> Option<
 /// Maps the name of a warehouse type to a Runi type. All integers become `int64`, because Runi does
 /// not widen them in arithmetic.
 pub(super) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
-    let written = written.to_lowercase();
     if let Some(item) = written.strip_suffix("[]") {
         return Some(DataType::List(Box::new(data_type(item, dialect)?)));
     }
+    if let Some((name, rest)) = written.split_once('(')
+        && ["struct", "map"].contains(&name.to_lowercase().as_str())
+    {
+        return nested_type(name, rest.strip_suffix(')')?, dialect);
+    }
 
+    let written = written.to_lowercase();
     let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
     let (digits, after) = rest.split_once(')')?;
     let digits: Vec<u8> = digits
@@ -53,7 +58,7 @@ pub(super) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> 
             }
         }
         "text" | "string" | "varchar" | "character varying" | "char" | "character" | "nvarchar"
-        | "uuid" => DataType::String,
+        | "uuid" | "bpchar" => DataType::String,
         "json" | "jsonb" => DataType::Json,
         "blob" | "bytea" | "bytes" | "binary" => DataType::Binary,
         "date" => DataType::Date,
@@ -66,4 +71,36 @@ pub(super) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> 
         "interval" => DataType::Interval,
         _ => return None,
     })
+}
+
+/// DuckDB's `STRUCT(zip VARCHAR, "unit price" DOUBLE)` and `MAP(VARCHAR, INTEGER)`.
+fn nested_type(name: &str, inside: &str, dialect: DbtDialect) -> Option<DataType> {
+    const PARENTHESES_MAX: usize = 500;
+    if inside.matches('(').count() > PARENTHESES_MAX {
+        return None;
+    }
+
+    let (mut depth, mut is_quoted) = (0, false);
+    let parts = inside.split(|next| {
+        is_quoted ^= next == '"';
+        if !is_quoted {
+            depth += i32::from(next == '(') - i32::from(next == ')');
+        }
+        next == ',' && depth == 0 && !is_quoted
+    });
+    let parts: Vec<&str> = parts.map(str::trim).collect();
+
+    if let (true, [key, value]) = (name.eq_ignore_ascii_case("map"), parts.as_slice()) {
+        let [key, value] = [key, value].map(|ty| data_type(ty, dialect).map(Box::new));
+        return Some(DataType::Map(key?, value?));
+    }
+    let member = |part: &str| {
+        let (name, ty) = match part.strip_prefix('"') {
+            Some(quoted) => quoted.split_once("\" ")?,
+            None => part.split_once(' ')?,
+        };
+        Some((name.to_owned(), data_type(ty, dialect)?))
+    };
+    let members = parts.into_iter().map(member).collect::<Option<_>>();
+    members.map(DataType::Struct)
 }

@@ -149,8 +149,11 @@ fn add_rule(contract: &mut Contract, generic: &GenericTest<'_>, column: &str) ->
             }
         }
         "dbt.accepted_values" if has_only(&["values", "quote"]) => {
+            let is_unquoted = generic.arguments.get("quote") == Some(&Value::Bool(false));
             let value = |value: &Value| match value {
                 Value::String(text) if text.contains("{{") => None,
+                // Without quotes, a value is any SQL.
+                _ if is_unquoted && field.ty.is_textual() => None,
                 Value::String(_) | Value::Number(_) if field.ty.is_textual() => {
                     Some(literal(&plain(value)))
                 }
