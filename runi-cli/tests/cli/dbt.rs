@@ -874,3 +874,18 @@ fn a_source_keeps_its_structs_and_maps() {
         &[("p/models/m.sql", "`ZipCode`, are now in lower case")],
     );
 }
+
+#[test]
+fn a_difference_of_dates_filters_another_model() {
+    let mut project = DbtProject::new();
+    project
+        .seed(
+            "s",
+            "n,a,b\n1,2026-01-01,2026-03-01\n2,2026-01-05,2026-01-06\n",
+        )
+        .model("m", "select n from wh.main.s where b - a > 30");
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"n": 1}]));
+}

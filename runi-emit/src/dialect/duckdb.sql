@@ -35,6 +35,10 @@ create or replace macro runi_sql.iso_time(x) as
 create or replace macro runi_sql.round(x) as
   round(x);
 
+-- Rounds by the exact value, to 1 to 11 places.
+create or replace macro runi_sql.round_exact(x, places) as
+  round(x, places);
+
 -- Fails for a division by zero.
 create or replace macro runi_sql.divide(a, b) as
   case when b = 0 and a is not null then 1 // cast(b as integer) else a / b end;

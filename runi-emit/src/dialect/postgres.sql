@@ -61,6 +61,14 @@ create or replace function runi_sql.iso_time(x text) returns text language sql s
 create or replace function runi_sql.round(x double precision) returns double precision language sql stable as $$
   select case when abs(x - trunc(x)) = 0.5 then trunc(x) + sign(x) else round(x) end $$;
 
+-- Rounds by the exact value, to 1 to 11 places. The error of a product shows whether it is really a half.
+create or replace function runi_sql.round_exact(x double precision, places integer) returns double precision language sql stable as $$
+  select case
+    when abs(y - trunc(y)) <> 0.5 then round(y)
+    when (((x * 134217729 - (x * 134217729 - x)) * f - y) + (x - (x * 134217729 - (x * 134217729 - x))) * f) * y < 0 then trunc(y)
+    else trunc(y) + sign(y) end / f
+  from (select x * f as y, f from power(10::double precision, places) as f) as scaled $$;
+
 -- Fails for a division by zero.
 create or replace function runi_sql.divide(a double precision, b double precision) returns double precision language sql stable as $$
   select a / b $$;

@@ -35,6 +35,28 @@ pub(crate) fn round_half_to_even(value: &str, round: &str) -> String {
     )
 }
 
+/// Trims a date or a timestamp, pads its month and day, and adds missing seconds. Like a cast, it removes
+/// the zone if `ty` has none.
+pub(crate) fn iso_text(text: &str, ty: &DataType) -> String {
+    let zone = (
+        "^(.{13}:[0-9:.]*[0-9]) ?(Z|[+-][0-9][0-9](:?[0-9][0-9])?)$",
+        r"\1",
+    );
+    let has_zone = matches!(ty, DataType::Timestamp { zone: Some(_), .. });
+    let replacements = [
+        Some(("^([0-9]{4})-([0-9])-", r"\1-0\2-")),
+        Some(("^([0-9]{4}-[0-9]{2})-([0-9])($|[ T])", r"\1-0\2\3")),
+        (!has_zone).then_some(zone),
+        Some(("^(.{13}:..)$", r"\1:00")),
+    ];
+
+    let replace = |text, (pattern, by)| format!("regexp_replace({text}, '{pattern}', '{by}')");
+    replacements
+        .into_iter()
+        .flatten()
+        .fold(format!("trim({text})"), replace)
+}
+
 /// Converts a value as Runi does.
 pub(crate) fn cast(
     dialect: &dyn ScriptDialect,
@@ -142,11 +164,9 @@ fn parse(dialect: &dyn ScriptDialect, text: &str, ty: &DataType) -> EmitResult<O
                 largest_decimal(*precision, *scale)
             ),
         )?,
-        DataType::Date => times::date(dialect, text)?,
+        DataType::Date => times::date(dialect, &iso_text(text, ty))?,
         DataType::Timestamp { unit, .. } if second_digits(*unit) == 6 => {
-            // A cast also accepts a time without seconds.
-            let complete = format!(r"regexp_replace({text}, '^(.{{13}}:..)$', '\1:00')");
-            times::instant(dialect, &complete)?
+            times::instant(dialect, &iso_text(text, ty))?
         }
         _ => {
             let Some((min, max)) = ty.integer_bounds() else {

@@ -5,6 +5,7 @@ use super::{
     PERIODS, TranslationScope, cast, constant, is_float, is_nested, is_time, pattern, scale, times,
 };
 use crate::{EmitResult, Unsupported, quote};
+use runi_model::sql::EXACT_ROUNDING_PLACES;
 use runi_model::types::DataType;
 use runi_sql::resolved::{AggregateCall, OverClause, Scalar, ScalarKind};
 
@@ -91,6 +92,9 @@ impl TranslationScope<'_> {
                 let factor = format!("cast('1e{places}' as double precision)");
                 match value.ty {
                     DataType::Float64 if places == 0 => format!("runi_sql.round({sql})"),
+                    DataType::Float64 if EXACT_ROUNDING_PLACES.contains(&places) => {
+                        format!("runi_sql.round_exact({sql}, {places})")
+                    }
                     DataType::Float64 => format!("(runi_sql.round({sql} * {factor}) / {factor})"),
                     DataType::Decimal { .. } => {
                         self.typed(&format!("round({sql}, {places})"), ty)?

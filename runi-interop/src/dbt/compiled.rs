@@ -34,7 +34,7 @@ impl DbtProject {
 
         let compiled = node.compiled_code.as_deref();
         let compiled = compiled.ok_or_else(|| {
-            reject("dbt has not compiled it; run `dbt docs generate` without `--select`")
+            reject("dbt has not compiled it, as after a failed test; run `dbt docs generate` without `--no-compile` or `--select`")
         })?;
         let mut sql = without_injected_ctes(compiled, node);
 

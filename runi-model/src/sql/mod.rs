@@ -33,6 +33,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// The numbers of decimal places to which `round` rounds a `float64` by its exact value. The factor 5 in
+/// their powers of ten needs at most 26 bits, so that emitted SQL can find the error of a product.
+pub const EXACT_ROUNDING_PLACES: std::ops::RangeInclusive<i32> = 1..=11;
+
 /// The value of a `$name` in SQL. Bindings replace *tokens*, never text.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -22,24 +22,24 @@ use datafusion::physical_expr::create_physical_expr;
 use runi_model::sql::SqlError;
 use std::sync::Arc;
 
-/// Functions that accept all values of their other arguments, so that only a constant argument can
-/// make them fail in every row.
-const WITH_OPTIONS: [&str; 15] = [
-    "date_bin",
-    "date_diff",
-    "date_part",
-    "date_sub",
-    "digest",
-    "encode",
-    "format_field",
-    "regexp_extract",
-    "regexp_extract_all",
-    "regexp_match_list",
-    "regexp_replace",
-    "regexp_split_to_array",
-    "regexp_substr",
-    "split_part",
-    "to_char",
+/// The functions with options, and the positions of their other arguments. They accept all values of
+/// these, so that only the options can make them fail in every row.
+const WITH_OPTIONS: [(&str, &[usize]); 15] = [
+    ("date_bin", &[1, 2]),
+    ("date_diff", &[1, 2]),
+    ("date_part", &[1]),
+    ("date_sub", &[1, 2]),
+    ("digest", &[0]),
+    ("encode", &[0]),
+    ("format_field", &[0]),
+    ("regexp_extract", &[0]),
+    ("regexp_extract_all", &[0]),
+    ("regexp_match_list", &[0]),
+    ("regexp_replace", &[0, 2]),
+    ("regexp_split_to_array", &[0]),
+    ("regexp_substr", &[0]),
+    ("split_part", &[0, 1]),
+    ("to_char", &[0]),
 ];
 
 /// The most bytes that all constant parts of one expression may have together.
@@ -149,17 +149,22 @@ fn exceeds_budget(expr: &Expr, options: &Arc<ConfigOptions>) -> bool {
     folded.is_ok() && bytes > CONSTANT_BUDGET
 }
 
-/// Replaces the arguments of a function that are not constant. `None` if the function has no
-/// options.
+/// Replaces the arguments of a function that are not constant. `None` unless the function has
+/// options, and they are literals.
 fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     let Expr::ScalarFunction(function) = expr else {
         return None;
     };
-    if !WITH_OPTIONS.contains(&function.name()) || function.args.iter().all(is_literal) {
+    let (_, values) = WITH_OPTIONS
+        .iter()
+        .find(|(name, _)| *name == function.name())?;
+    if function.args.iter().all(is_literal) {
         return None;
     }
-    let example = |arg: &Expr| match arg {
+
+    let example = |(position, arg): (usize, &Expr)| match arg {
         arg if is_literal(arg) => Some(arg.clone()),
+        _ if !values.contains(&position) => None,
         arg => Some(Expr::Literal(
             default_value(&arg.get_type(schema).ok()?).ok()?,
             None,
@@ -168,6 +173,7 @@ fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     let args = function
         .args
         .iter()
+        .enumerate()
         .map(example)
         .collect::<Option<Vec<_>>>()?;
     Some(Expr::ScalarFunction(ScalarFunction::new_udf(

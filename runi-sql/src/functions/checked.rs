@@ -8,7 +8,7 @@ use super::bounded::concatenation;
 use super::decimal_exponents::accept_exponents;
 use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
-use super::rounding_casts::keep_rounding_cast;
+use super::opaque::hide_from_optimizer;
 use super::shared::strict_field;
 use super::temporal_input::accept_temporal_texts;
 use super::temporal_text::make_temporal_text_total;
@@ -75,7 +75,7 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
             .transform_data(|expr| check_nested_text(expr, schema)),
         other => Ok(Transformed::no(other)),
     })?
-    .transform_data(|expr| expr.transform_up(|expr| keep_rounding_cast(expr, schema)))
+    .transform_data(|expr| expr.transform_up(|expr| hide_from_optimizer(expr, schema)))
 }
 
 fn call(function: Arc<ScalarUDF>, args: Vec<Expr>) -> Expr {

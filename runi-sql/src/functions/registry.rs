@@ -7,6 +7,7 @@ use super::bounded::{CONCAT, bounded};
 use super::calendar::with_all_years;
 use super::decimal_exponents::WITHOUT_EXPONENT;
 use super::durations::TO_INTERVAL;
+use super::float_rounding::with_exact_rounding;
 use super::floats::{CANONICAL_NANS, POSITIVE_ZEROS};
 use super::interval_length::INTERVAL_LENGTH;
 use super::json::{self, JsonOperators};
@@ -17,9 +18,9 @@ use super::library::{
 use super::list_items::all_items_functions;
 use super::local_day::{START_OF_DAY, start_of_day};
 use super::local_time::{AT_TIME_ZONE, at_time_zone};
+use super::opaque::OPAQUE;
 use super::patterns::with_standard_patterns;
 use super::reference::{REWRITTEN, description, name_of};
-use super::rounding_casts::ROUNDED;
 use super::temporal_defaults::with_temporal_strings;
 use super::temporal_input::{TO_ISO_TEXT, TO_LOCAL_TEXT};
 use super::temporal_text::TEMPORAL_TO_STRING;
@@ -186,7 +187,7 @@ pub(crate) fn never_fails(name: &str) -> bool {
             CONCAT,
             INTERVAL_LENGTH,
             POSITIVE_ZEROS,
-            ROUNDED,
+            OPAQUE,
             TEMPORAL_TO_STRING,
             TO_INTERVAL,
             TO_ISO_TEXT,
@@ -230,6 +231,7 @@ impl Default for FunctionCatalog {
             .map(with_standard_patterns)
             .map(bounded)
             .map(with_all_years)
+            .map(with_exact_rounding)
             .map(with_temporal_strings);
 
         let mut scalar = by_name(functions.chain(json::JsonOperation::all()).collect(), |f| {

@@ -32,7 +32,7 @@ use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ExprSchema, Result, plan_err};
 use datafusion::functions_nested::expr_fn::array_length;
-use datafusion::logical_expr::expr::{InSubquery, SetComparison};
+use datafusion::logical_expr::expr::{Cast, InSubquery, SetComparison, TryCast};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast, lit,
@@ -301,7 +301,9 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             Expr::BinaryExpr(binary) if is_arithmetic(binary.op) => {
                 cast_unsigned_operands(&mut binary.left, &mut binary.right, schema)?
             }
-            cast @ (Expr::Cast(_) | Expr::TryCast(_)) => json::replace_cast(cast, schema)?,
+            cast @ (Expr::Cast(_) | Expr::TryCast(_)) => {
+                json::replace_cast(cast, schema)? || drop_binary_noise(cast, schema)?
+            }
             Expr::Between(between) => compare(vec![
                 &mut *between.expr,
                 &mut *between.low,
@@ -349,6 +351,25 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             Transformed::no(expr)
         })
     })
+}
+
+/// Casts a `float32` to a decimal through its shortest text, so that 9.8 does not become 9.8000001907.
+/// Returns whether it changed anything.
+fn drop_binary_noise(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) =
+        expr
+    else {
+        return Ok(false);
+    };
+    if !field.data_type().is_decimal() || value.get_type(schema)? != ArrowType::Float32 {
+        return Ok(false);
+    }
+
+    **value = cast(
+        cast(std::mem::take(value), ArrowType::Utf8View),
+        ArrowType::Float64,
+    );
+    Ok(true)
 }
 
 pub(crate) fn is_comparison(op: Operator) -> bool {

@@ -83,6 +83,18 @@ impl ExprPlanner for StandardOperators {
             left = expr.left.get_type(schema)?;
         }
 
+        // As in PostgreSQL, only two `real`s are combined in 32 bits.
+        if matches!(expr.op, Divide | Minus | Multiply | Plus) {
+            for (operand, own, other) in [
+                (&mut expr.left, &left, &right),
+                (&mut expr.right, &right, &left),
+            ] {
+                if *own == ArrowType::Float32 && (other.is_integer() || other.is_decimal()) {
+                    *operand = cast(std::mem::take(operand), ArrowType::Float64);
+                }
+            }
+        }
+
         Ok(match expr.op {
             Plus | Minus => {
                 shift_operands(&mut expr, &left, &right);

@@ -124,7 +124,15 @@ fn without_enforcement(pipeline: &Pipeline) -> Pipeline {
         contract.on_fail = OnFail::Warn;
     }
 
+    // Any column can now have the nulls that `@required` would have removed.
+    let stored = pipeline.sinks.iter_mut().flat_map(|sink| &mut sink.columns);
+    stored.for_each(|column| column.nullable = true);
+
     for node in &mut pipeline.nodes {
+        node.schema
+            .columns
+            .iter_mut()
+            .for_each(|column| column.nullable = true);
         match &mut node.kind {
             NodeKind::Query(query) => query.then.clear(),
             NodeKind::Rows(rows) => rows.then.clear(),

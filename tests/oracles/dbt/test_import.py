@@ -141,7 +141,7 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(
         "seeds/items.csv": "ID,Price\n1,2.5\n2,4\n",
         "models/snake.py": "def model(dbt, session):\n    return dbt.ref('items')\n",
         "models/halves.sql": "select id, price / 2 as half from {{ ref('snake') }}",
-        "models/tests.yml": "models:\n- {name: halves, columns: [{name: id, data_tests: [unique]}]}\n",
+        "models/tests.yml": "models:\n- {name: halves, columns: [{name: id, data_tests: [unique, not_null]}]}\n",
     }
     workspace = Workspace(runi, tmp_path, {})
     workspace.write_all({f"p/{path}": text for path, text in files.items()})
@@ -181,6 +181,9 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(
     feature.write_text(re.sub(r"select id.*from snake", query, feature.read_text()))
     items, halves = (compare()[name] for name in ("items", "halves"))
     assert items == (2, 0, 0) and halves == (2, 1, 2)
+
+    feature.write_text(feature.read_text().replace("select 1, 0", "select null, 0"))
+    assert compare()["halves"] == (2, 1, 2)
 
 
 def test_a_view_that_changes_between_reads_is_not_called_equal(

@@ -5,6 +5,7 @@ use super::{DataFusionScope, constant, is_float, is_time, number, typed};
 use crate::translate::round_half_to_even;
 use crate::translate::{PERIODS, bare, is_nested};
 use crate::{EmitResult, Unsupported};
+use runi_model::sql::EXACT_ROUNDING_PLACES;
 use runi_model::types::DataType;
 use runi_sql::resolved::{AggregateCall, OverClause, Scalar, SortKey};
 
@@ -81,6 +82,14 @@ impl DataFusionScope<'_> {
                     .map_or(Some("0"), constant)
                     .filter(|places| places.parse::<i32>().is_ok())
                     .ok_or_else(rejected)?;
+                if *ty == DataType::Float64
+                    && places
+                        .parse()
+                        .is_ok_and(|it| EXACT_ROUNDING_PLACES.contains(&it))
+                {
+                    return Ok(round_exact(&self.scalar(value)?, places));
+                }
+
                 let sql = format!(
                     "round({}, {})",
                     bare(&self.scalar(value)?),
@@ -245,4 +254,17 @@ impl DataFusionScope<'_> {
             .collect();
         Ok(format!(" over ({clauses}{})", window.frame))
     }
+}
+
+/// Rounds a `float64` by its exact value. [Dekker's product](https://doi.org/10.1007/BF01397083) shows
+/// whether the scaled value is really a half.
+fn round_exact(value: &str, places: &str) -> String {
+    let factor = format!("cast('1e{places}' as double)");
+    let scaled = format!("({value} * {factor})");
+    let high = format!("({value} * 134217729 - ({value} * 134217729 - {value}))");
+    let error = format!("(({high} * {factor} - {scaled}) + ({value} - {high}) * {factor})");
+    format!(
+        "(case when abs({scaled} - trunc({scaled})) = 0.5 and {error} * {scaled} < 0 then \
+         trunc({scaled}) else round({scaled}) end / {factor})"
+    )
 }

@@ -9,6 +9,7 @@ mod select;
 pub(super) use select::query;
 
 use crate::dialect::second_digits;
+use crate::translate::iso_text;
 use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::schema::Schema;
@@ -213,11 +214,8 @@ impl DataFusionScope<'_> {
             return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`")));
         }
 
-        // DataFusion would not read a time without seconds.
         let sql = match to {
-            DataType::Timestamp { .. } if from.is_textual() => {
-                format!(r"regexp_replace({sql}, '^(.{{13}}:..)$', '${{1}}:00')")
-            }
+            DataType::Date | DataType::Timestamp { .. } if from.is_textual() => iso_text(&sql, to),
             _ => sql,
         };
 

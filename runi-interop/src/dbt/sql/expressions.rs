@@ -409,13 +409,8 @@ impl ExpressionRewriter<'_, '_> {
                     .keeps_date(left, right)
                     .then(|| format!("cast({left} {op} {right} as date)"));
             }
-            Op::Plus
-            | Op::Minus
-            | Op::Multiply
-            | Op::Modulo
-            | Op::StringConcat
-            | Op::And
-            | Op::Or => {}
+            Op::Plus | Op::Minus | Op::Multiply => return self.single_precision(left, op, right),
+            Op::Modulo | Op::StringConcat | Op::And | Op::Or => {}
             Op::Eq | Op::NotEq | Op::Lt | Op::LtEq | Op::Gt | Op::GtEq => {
                 return self.comparison(left, op, right);
             }
@@ -428,6 +423,34 @@ impl ExpressionRewriter<'_, '_> {
         }
 
         None
+    }
+
+    /// DuckDB combines a `real` with an exact number in 32 bits.
+    fn single_precision(
+        &mut self,
+        left: &Expr,
+        op: &BinaryOperator,
+        right: &Expr,
+    ) -> Option<String> {
+        let mut columns = self
+            .scope
+            .tables
+            .iter()
+            .flat_map(|(_, schema)| &schema.columns);
+        if self.dialect != DbtDialect::DuckDb || !columns.any(|it| it.ty == DataType::Float32) {
+            return None;
+        }
+
+        let is_exact = |ty: &DataType| ty.is_numeric() && !is_float(ty);
+        match (self.type_of(left), self.type_of(right)) {
+            (DataType::Float32, ty) if is_exact(&ty) => {
+                Some(format!("({left} {op} cast({right} as real))"))
+            }
+            (ty, DataType::Float32) if is_exact(&ty) => {
+                Some(format!("(cast({left} as real) {op} {right})"))
+            }
+            _ => None,
+        }
     }
 
     /// DuckDB converts a boolean or a string that is compared with an integer literal.

@@ -283,6 +283,7 @@ impl Resolver<'_, '_> {
             self.expressions(keys, names)?;
             for key in keys {
                 self.expand_grouping_sets(key, &select.projection)?;
+                self.number_constant_group(key, &select.projection, &columns);
             }
         }
         self.expressions(&mut select.having, names)?;
@@ -305,6 +306,22 @@ impl Resolver<'_, '_> {
 
         self.scopes.pop();
         Ok(columns)
+    }
+
+    /// Replaces the alias of a number by its position. The planner would take the number for one.
+    fn number_constant_group(&self, key: &mut Expr, items: &[SelectItem], columns: &[String]) {
+        let Expr::Identifier(name) = &*key else {
+            return;
+        };
+        let mut inputs = self.scopes.last().into_iter().flat_map(Scope::columns);
+        let is_constant = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr: Expr::Value(_), alias } if alias.value == name.value);
+
+        if items.iter().any(is_constant)
+            && !inputs.any(|column| *column == name.value)
+            && let Some(index) = columns.iter().position(|column| *column == name.value)
+        {
+            *key = Expr::Value(Value::Number((index + 1).to_string(), false).with_span(name.span));
+        }
     }
 
     /// Replaces the positions in `rollup`, `cube` and `grouping sets`, which the planner takes for constants.

@@ -1,35 +1,44 @@
-//! Keeps the casts that can round or reject a value.
+//! Hides expressions from DataFusion's optimizer, by wrapping them in a function that does nothing.
 //!
-//! DataFusion simplifies `cast(amount as bigint) = 1` to `amount = 1.00`, which is false for 1.10, and
-//! `try_cast(n as tinyint) > 0` to `n > 0`, which is true for 300.
-//! It does not look into a function call, so such a cast is wrapped in one that does nothing.
+//! - It simplifies `cast(amount as bigint) = 1` to `amount = 1.00`, which is false for 1.10, and
+//!   `try_cast(n as tinyint) > 0` to `n > 0`, which is true for 300.
+//! - It fails to estimate a filter on a difference of dates, if their bounds are known.
 
 use super::shared::conversion;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{Cast, TryCast};
-use datafusion::logical_expr::{Expr, ExprSchemable};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 use std::sync::Arc;
 
-pub(crate) const ROUNDED: &str = "rounded";
+pub(crate) const OPAQUE: &str = "opaque";
 
-/// Wraps `expr` if it is a cast of a number to a type with fewer digits. It must run bottom up, after type
-/// coercion.
-pub(super) fn keep_rounding_cast(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) =
-        &expr
-    else {
-        return Ok(Transformed::no(expr));
+/// Wraps `expr` if it is such an expression. It must run bottom up, after type coercion.
+pub(super) fn hide_from_optimizer(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let is_affected = match &expr {
+        Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
+            let types =
+                ExactRange::of(&value.get_type(schema)?).zip(ExactRange::of(field.data_type()));
+            types.is_some_and(|(from, to)| !to.contains(&from))
+        }
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Minus,
+            right,
+        }) => {
+            [left.get_type(schema)?, right.get_type(schema)?]
+                == [ArrowType::Date32, ArrowType::Date32]
+        }
+        _ => false,
     };
-
-    let target = field.data_type();
-    let types = ExactRange::of(&value.get_type(schema)?).zip(ExactRange::of(target));
-    if !reads_rows(value) || types.is_none_or(|(from, to)| to.contains(&from)) {
+    if !is_affected || !reads_rows(&expr) {
         return Ok(Transformed::no(expr));
     }
 
-    let unchanged = conversion(ROUNDED, target.clone(), |values| Ok(Arc::clone(values)));
+    let unchanged = conversion(OPAQUE, expr.get_type(schema)?, |values| {
+        Ok(Arc::clone(values))
+    });
     Ok(Transformed::yes(unchanged.call(vec![expr])))
 }
 
