@@ -260,7 +260,7 @@ fn a_diff_shows_no_member_that_the_old_version_leaves_out() {
     );
     space.write(
         "orders.jsonl",
-        "{\"id\":1,\"address\":{\"zip\":\"1\",\"pin\":\"hunter2\"}}\n",
+        "{\"id\":1,\"address\":{\"zip\":\"1\",\"email\":null,\"geo\":null,\"pin\":\"hunter2\"}}\n",
     );
     let space = space.committed();
 

@@ -46,8 +46,8 @@ pub(crate) fn iso_text(text: &str, ty: &DataType) -> String {
     let replacements = [
         Some(("^([0-9]{4})-([0-9])-", r"\1-0\2-")),
         Some(("^([0-9]{4}-[0-9]{2})-([0-9])($|[ T])", r"\1-0\2\3")),
+        Some(("^(.{13}:..)($|[^:])", r"\1:00\2")),
         (!has_zone).then_some(zone),
-        Some(("^(.{13}:..)$", r"\1:00")),
     ];
 
     let replace = |text, (pattern, by)| format!("regexp_replace({text}, '{pattern}', '{by}')");

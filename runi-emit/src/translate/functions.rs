@@ -293,7 +293,13 @@ impl TranslationScope<'_> {
             ("to_char", [time, format]) if is_time(&time.ty) => {
                 times::format_time(&self.value(time)?, constant(format).ok_or_else(rejected)?)?
             }
-            ("to_date", [value]) if all_strings || is_time(&value.ty) => {
+            // Unlike a cast, it accepts only complete ISO texts, and converts their zone to UTC.
+            ("to_date", [text]) if all_strings => {
+                let text = self.value(text)?;
+                let date = times::date(self.dialect, &text)?;
+                format!("runi_sql.parsed(cast({date} as date), {text})")
+            }
+            ("to_date", [value]) if is_time(&value.ty) => {
                 cast(self.dialect, self.value(value)?, &value.ty, ty)?
             }
             ("to_date", [text, format]) if all_strings => {

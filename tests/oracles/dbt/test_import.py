@@ -204,4 +204,4 @@ def test_a_view_that_changes_between_reads_is_not_called_equal(
     result = subprocess.run(command, capture_output=True, text=True)
 
     assert result.returncode == 1
-    assert "its rows differ between two reads" in result.stdout
+    assert "changed columns: `noise`" in result.stdout

@@ -60,7 +60,11 @@ CALLS = [
     "json_type(value, {})",
     "json_keys(value, {})",
     "json_array_length(value, {})",
-    ("json_array_elements(value, {})", "json_extract(json_extract(value, {}), '$[*]')"),
+    # As an argument, it returns a list.
+    (
+        "coalesce(json_array_elements(value, {}))",
+        "json_extract(json_extract(value, {}), '$[*]')",
+    ),
     # Only the texts of strings are the same, because DuckDB writes other values again.
     "case when json_type(value, {0}) not in ('OBJECT', 'ARRAY') then value ->> {0} end",
 ]

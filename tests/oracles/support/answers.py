@@ -147,4 +147,4 @@ def value_text(value) -> str:
 def from_text(text: str) -> Answer:
     if text.startswith("error"):
         return Failure(text.removeprefix("error").removeprefix(":").strip())
-    return [json.loads(line, parse_float=Decimal) for line in text.splitlines()]
+    return [from_json(line) for line in text.splitlines()]

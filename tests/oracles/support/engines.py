@@ -194,9 +194,8 @@ def ask_duckdb_once(connection, case: Case, tables: dict[str, Table]) -> Answer:
         ).fetchall()
     except duckdb.Error as error:
         return Failure(str(error).splitlines()[0])
-    stamps = [
-        index for index, column in enumerate(types) if column[1].startswith("TIMESTAMP")
-    ]
+    is_stamp = lambda name: name.startswith("TIMESTAMP") and not name.endswith("]")
+    stamps = [index for index, column in enumerate(types) if is_stamp(column[1])]
     return [with_letter_t(from_json(row), stamps) for (row,) in rows]
 
 

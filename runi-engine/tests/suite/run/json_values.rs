@@ -115,7 +115,7 @@ fn functions_take_values_apart() {
         ("json_exists(value, 'z')", "false"),
         ("json_keys(value)", r#"["b","a"]"#),
         ("json_array_length(value, 'b')", "3"),
-        ("json_array_elements(value, 'b')", r#"[1,null,{"c":"x y"}]"#),
+        ("json_values(value, 'b')", r#"[1,null,{"c":"x y"}]"#),
         ("cast(value -> '$.b[0]' as int64) + 1", "2"),
         ("cast(value -> '$.b[2].c' as string)", r#""\"x y\"""#),
         ("coalesce(value -> 'z', json('[ ]'))", "[]"),
