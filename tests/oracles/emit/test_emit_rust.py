@@ -382,11 +382,17 @@ def test_queries(runi, tmp_path, pytestconfig):
                 f"S{index}: {case.sql}\n  Runi: {to_text(expected)[:200]!r}\n  crate: {answer!r:.300}"
             )
     assert not wrong, "\n".join(wrong)
-    answered = sum(
-        not isinstance(from_text(case.expected("runi")), Failure) for case in known
-    )
-    assert len(emitted) >= LEAST_SHARE * answered, (
-        f"only {len(emitted)} queries are emitted"
+
+    # Most everyday cases call functions that only Runi's engine has.
+    answered = {
+        index
+        for index, case in enumerate(known)
+        if not isinstance(from_text(case.expected("runi")), Failure)
+        and not case.name.startswith("everyday")
+    }
+    count = len(answered.intersection(emitted))
+    assert count >= LEAST_SHARE * len(answered), (
+        f"only {count} of {len(answered)} queries are emitted"
     )
 
 
