@@ -395,8 +395,8 @@ pub(crate) fn status_error(status: &Status, address: &str) -> CommandError {
     }
 }
 
-/// Returns a factory for requests that share one idempotency key, so that a retry starts no second
-/// run. Also propagates `TRACEPARENT`.
+/// Returns a factory for requests that share one idempotency key, so that a retry has no second
+/// effect. Also propagates `TRACEPARENT`.
 pub(crate) fn idempotent<T: Clone>(message: T) -> impl Fn() -> Request<T> {
     let key = uuid::Uuid::new_v4().to_string();
     move || {

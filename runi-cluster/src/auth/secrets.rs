@@ -3,6 +3,7 @@
 use super::audit::{only, record_for};
 use super::keyring::{SecretLabel, random};
 use super::vault::Vault;
+use crate::store::idempotency::{IdempotencyKey, RequestOutcome};
 use crate::store::keys::HerdId;
 use crate::store::table::{Nested, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
@@ -173,7 +174,14 @@ impl SecretStore {
         change: SecretChange<'_>,
         force: bool,
         by: &str,
+        key: Option<&IdempotencyKey>,
     ) -> Result<Secret, Status> {
+        if let Some(key) = key
+            && let Some(outcome) = key.earlier_outcome(&self.barn).await?
+        {
+            return outcome.response();
+        }
+
         let table = versions_of(herd, name);
         let rows = table.rows(&self.barn)?;
         let versions: Vec<_> = rows
@@ -207,15 +215,19 @@ impl SecretStore {
         };
         let path = format!("{}/{name}", herd.name());
         let action = format!("{verb} the secret `{path}` in `{}`", herd.environment());
-        let transaction = record_for(only(herd), transaction, by, action)?;
-        let outcome = self.barn.commit(transaction).await?;
+        let mut transaction = record_for(only(herd), transaction, by, action)?;
 
-        match next.as_ref().or(versions.last()) {
-            Some(secret) if outcome.committed => Ok(secret.to_api()),
-            _ => Err(Status::aborted(format!(
-                "`{path}` was modified concurrently; try again"
-            ))),
+        let secret = next.as_ref().or(versions.last());
+        let secret = secret.map(SecretVersion::to_api).unwrap_or_default();
+        if let Some(key) = key {
+            transaction = key.record(transaction, RequestOutcome::responded(&secret))?;
         }
+
+        if !self.barn.commit(transaction).await?.committed {
+            let message = format!("`{path}` was modified concurrently; try again");
+            return Err(Status::aborted(message));
+        }
+        Ok(secret)
     }
 
     /// The version that a change adds, if any.
@@ -330,6 +342,7 @@ impl SecretStore {
                         SecretChange::GenerateIfMissing,
                         false,
                         GENERATED,
+                        None,
                     )
                     .await;
                 value = self.value(herd, name)?;

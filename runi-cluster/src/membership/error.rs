@@ -55,9 +55,17 @@ pub enum NodeError {
     )]
     CorruptState { directory: PathBuf, reason: String },
 
-    /// No server accepted the join token. Holds the last response.
+    /// A server rejected the join token itself. Holds its response.
+    #[error("cannot join the cluster: {0}")]
+    JoinDenied(String),
+
+    /// A server rejected the request for another reason. Holds its response.
     #[error("cannot join the cluster: {0}")]
     JoinFailed(String),
+
+    /// No server of the join token could process the request. Holds the last error.
+    #[error("cannot join the cluster: {0}")]
+    JoinUnanswered(String),
 
     /// The cluster would lose its quorum without this server.
     #[error("cannot leave the cluster: {}", .0.message())]

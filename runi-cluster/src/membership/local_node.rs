@@ -135,14 +135,16 @@ pub(crate) async fn request_join(
 
             reason = format!("`{address}`: {}", status.message());
             // The other servers would return the same error.
-            if !matches!(status.code(), Code::Unavailable | Code::Unknown) {
-                return Err(NodeError::JoinFailed(reason));
+            match status.code() {
+                Code::Unavailable | Code::Unknown => {}
+                Code::PermissionDenied => return Err(NodeError::JoinDenied(reason)),
+                _ => return Err(NodeError::JoinFailed(reason)),
             }
             is_electing = is_leader_unavailable(&status);
         }
 
         let Some(delay) = backoff.next().filter(|_| is_electing) else {
-            return Err(NodeError::JoinFailed(reason));
+            return Err(NodeError::JoinUnanswered(reason));
         };
         tokio::time::sleep(delay).await;
     }
@@ -265,15 +267,39 @@ pub async fn join_as_agent(
         (None, None) => return Err(NodeError::JoinTokenRequired),
     };
 
-    // A restored cluster can have new addresses and another CA. But a service passes the same token
-    // at each start, which must not bring back a CA that was rotated since.
+    // A restored cluster can have new addresses and another CA. The CA comes from a server that
+    // accepts the token, because the one in the token may have been rotated since.
     if let Some(token) = join_token.filter(|token| token_hash(token) != node.join_token) {
-        runi_state::write_file(&directory.join(CA_FILE), token.ca_certificate.as_bytes())?;
-        node.addresses.clone_from(&token.addresses);
-        node.join_token = token_hash(token);
-        node.write(directory)?;
+        match request_join(token, directory, &node.name, false, None, protection).await {
+            Ok((rejoined, _)) => node = rejoined,
+            // A service keeps its token long after it has expired, or its addresses have changed.
+            Err(error @ NodeError::JoinDenied(_)) => {
+                tracing::warn!(%error, "ignoring the join token")
+            }
+            Err(error @ NodeError::JoinUnanswered(_)) if is_reachable(directory, &node).await? => {
+                tracing::warn!(%error, "ignoring the join token");
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok((stored_identity(directory, &node, &key)?, node.addresses))
+}
+
+/// Whether a server at a stored address has a certificate from the stored CA.
+async fn is_reachable(directory: &Path, node: &LocalNode) -> io::Result<bool> {
+    let ca_certificate = std::fs::read_to_string(directory.join(CA_FILE))?;
+
+    for address in &node.addresses {
+        let channel = secure_channel(address, &ca_certificate).map_err(io::Error::other)?;
+        let mut client = NodesClient::new(channel);
+        let probe = tokio::time::timeout(RESPONSE_TIMEOUT, client.join(JoinRequest::default()));
+        if let Ok(Err(status)) = probe.await
+            && (status.code() == Code::PermissionDenied || is_leader_unavailable(&status))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Creates the directory of the replicated store inside a state directory.

@@ -188,6 +188,16 @@ impl NodeRegistry {
             {
                 return self.join_response(name, &known);
             }
+            // An agent with a new token needs the current CA, as after a restore.
+            Some(known)
+                if (&known.public_key, &known.herds) == (&node.public_key, &node.herds)
+                    && known.raft_id.is_none()
+                    && !request.server =>
+            {
+                let audit = record(Transaction::default(), name, "joined the cluster again")?;
+                self.barn.commit(audit).await?;
+                return self.join_response(name, &known);
+            }
             Some(_) => {
                 return Err(Status::already_exists(format!(
                     "the cluster already has a node `{name}`; use `--name`, or first `runi cluster \

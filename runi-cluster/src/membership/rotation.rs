@@ -7,6 +7,7 @@ use crate::auth::keyring::TOKEN_KEY_GRACE;
 use crate::auth::tokens::without_signed_tokens;
 use crate::auth::vault::write_keyring;
 use crate::store::Transaction;
+use crate::store::idempotency::{IdempotencyKey, RequestOutcome};
 use runi_api::v1::Keys;
 use std::time::Duration;
 use tonic::Status;
@@ -14,9 +15,20 @@ use tonic::Status;
 impl NodeRegistry {
     /// With `is_compromised`, nothing that the old keys have signed stays valid, and neither does a
     /// join token.
-    pub(crate) async fn rotate_keys(&self, is_compromised: bool, by: &str) -> Result<Keys, Status> {
+    pub(crate) async fn rotate_keys(
+        &self,
+        is_compromised: bool,
+        by: &str,
+        key: Option<&IdempotencyKey>,
+    ) -> Result<Keys, Status> {
         loop {
             self.barn.catch_up().await?;
+            if let Some(key) = key
+                && let Some(outcome) = key.earlier_outcome(&self.barn).await?
+            {
+                return outcome.response();
+            }
+
             let (transaction, grace) = if is_compromised {
                 let revocation = self.without_join_tokens(Transaction::default())?;
                 let revocation = without_signed_tokens(&self.barn, revocation)?;
@@ -26,7 +38,10 @@ impl NodeRegistry {
                 (Transaction::default(), TOKEN_KEY_GRACE)
             };
 
-            let (transaction, keys) = self.with_rotation(transaction, grace, None, by)?;
+            let (mut transaction, keys) = self.with_rotation(transaction, grace, None, by)?;
+            if let Some(key) = key {
+                transaction = key.record(transaction, RequestOutcome::responded(&keys))?;
+            }
             if self.barn.commit(transaction).await?.committed {
                 return Ok(keys);
             }

@@ -40,7 +40,7 @@
 //! | `queue/RUN` | empty; an active run |
 //! | `releases/WORKSPACE/ENVIRONMENT/ID` | an artifact that was applied |
 //! | `repositories/WORKSPACE/ENVIRONMENT` | a GitOps branch and its sync status |
-//! | `requests/KEY` | the runs started under an idempotency key; has a lease |
+//! | `requests/KEY` | the outcome of a request with an idempotency key; has a lease |
 //! | `results/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | the summary of the last run with a data quality result |
 //! | `rounds/ID` | the input of a scheduling round |
 //! | `runs/RUN` | a run |

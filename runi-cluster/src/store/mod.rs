@@ -5,6 +5,7 @@
 //! values through [`table`].
 
 pub(crate) mod format;
+pub(crate) mod idempotency;
 pub(crate) mod keys;
 pub(crate) mod runs;
 pub(crate) mod table;

@@ -1,7 +1,7 @@
 //! The `runi cluster` subcommands that manage nodes and backups.
 
 use crate::cli::{DataFormat, FormatArgs, GlobalArgs};
-use crate::cluster::ClusterSession;
+use crate::cluster::{ClusterSession, idempotent};
 use crate::commands::cluster::agent::{NodeKeyArgs, StateArgs, parse_join_token};
 use crate::error::{CommandError, Exit};
 use crate::files;
@@ -286,10 +286,10 @@ pub(super) fn remove(args: &NodeRemoveArgs, shell: &Shell) -> Result<Exit, Comma
 
 pub(super) fn rotate_keys(args: &RotateKeysArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = ClusterSession::connect()?;
-    let request = RotateKeysRequest {
+    let request = idempotent(RotateKeysRequest {
         compromised: args.compromised,
-    };
-    let keys = cluster.call(async |client| client.rotate_keys(request).await)?;
+    });
+    let keys = cluster.call(async |client| client.rotate_keys(request()).await)?;
     cluster.discover()?;
 
     let rotated = format!("the cluster's keys to generation {}", keys.generation);

@@ -1,7 +1,7 @@
 //! `runi cluster secret`: manages the cluster's secrets. Their values are write-only.
 
 use crate::cli::{DataFormat, GlobalArgs};
-use crate::cluster::ClusterSession;
+use crate::cluster::{ClusterSession, idempotent};
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::table;
@@ -111,7 +111,8 @@ impl SecretCommand {
                     value: value.as_bytes().to_vec().into(),
                     force: args.force,
                 };
-                let call = async |client: &mut Client| client.set_secret(request.clone()).await;
+                let request = idempotent(request);
+                let call = async |client: &mut Client| client.set_secret(request()).await;
                 ("Stored", cluster.call_and_warn(shell, call)?)
             }
             Self::Rotate(args) => {
@@ -122,7 +123,8 @@ impl SecretCommand {
                     environment,
                     force: args.force,
                 };
-                let call = async |client: &mut Client| client.rotate_secret(request.clone()).await;
+                let request = idempotent(request);
+                let call = async |client: &mut Client| client.rotate_secret(request()).await;
                 ("Rotated", cluster.call(call)?)
             }
             Self::Restore(args) => {
@@ -134,7 +136,8 @@ impl SecretCommand {
                     version: args.version,
                     force: args.secret.force,
                 };
-                let call = async |client: &mut Client| client.restore_secret(request.clone()).await;
+                let request = idempotent(request);
+                let call = async |client: &mut Client| client.restore_secret(request()).await;
                 ("Restored", cluster.call(call)?)
             }
             Self::Remove(args) => {
@@ -145,7 +148,8 @@ impl SecretCommand {
                     environment,
                     force: args.force,
                 };
-                let call = async |client: &mut Client| client.remove_secret(request.clone()).await;
+                let request = idempotent(request);
+                let call = async |client: &mut Client| client.remove_secret(request()).await;
                 ("Removed", cluster.call(call)?)
             }
         };

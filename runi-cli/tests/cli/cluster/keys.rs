@@ -4,10 +4,12 @@ use super::ownership::{ROWS, Team, copy};
 use super::{Cluster, SERVER, errors};
 use age::secrecy::ExposeSecret;
 use runi_api::{Credentials, connect, v1 as api};
+use runi_cluster::{KeyProtection, join_as_agent};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
 
 /// Its scenario hashes a column, so its output shows whether the secret has survived.
 fn masking_team() -> Team {
@@ -36,10 +38,7 @@ impl Cluster {
             let mut client = connect(credentials).unwrap();
             client.list_runs(api::ListRunsRequest::default()).await
         };
-        tokio::runtime::Runtime::new()
-            .unwrap()
-            .block_on(call)
-            .is_ok()
+        Runtime::new().unwrap().block_on(call).is_ok()
     }
 }
 
@@ -139,6 +138,73 @@ fn an_agent_that_missed_a_rotation_reconnects() {
     }
     cluster.add("two", root, &agent);
     assert_eq!(cluster.hashes(&team), expected);
+}
+
+#[test]
+fn an_older_join_token_does_not_restore_a_rotated_ca() {
+    let team = masking_team();
+    let root = team.root();
+    let cluster = Cluster::start(root);
+    let new_token = || cluster.text(root, &["cluster", "join-token", "--agent"]);
+    let state = tempfile::tempdir().unwrap();
+    let trusted_after_start = |token: &str| {
+        let (token, protection) = (token.trim().parse().unwrap(), KeyProtection::None);
+        let start = join_as_agent(state.path(), "two", Some(&token), &protection);
+        Runtime::new().unwrap().block_on(start).unwrap();
+        std::fs::read_to_string(state.path().join("ca.pem")).unwrap()
+    };
+
+    let revoked = new_token();
+    cluster.text(root, &["cluster", "rotate-keys", "--compromised"]);
+    let older = new_token();
+    cluster.text(root, &["cluster", "rotate-keys"]);
+    let current = trusted_after_start(&new_token());
+
+    assert_eq!(trusted_after_start(&revoked), current);
+    assert_eq!(trusted_after_start(&older), current);
+}
+
+#[test]
+fn a_retried_change_of_keys_or_secrets_takes_effect_once() {
+    fn with_key<T>(key: &str, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        let headers = request.metadata_mut();
+        headers.insert("idempotency-key", key.parse().unwrap());
+        request
+    }
+
+    let team = masking_team();
+    let cluster = Cluster::start(team.root());
+    let set = |value: &'static str| api::SetSecretRequest {
+        herd: "finance".to_owned(),
+        name: "password".to_owned(),
+        value: value.into(),
+        ..Default::default()
+    };
+    let remove = api::RemoveSecretRequest {
+        herd: "finance".to_owned(),
+        name: "password".to_owned(),
+        ..Default::default()
+    };
+
+    Runtime::new().unwrap().block_on(async {
+        let mut client = connect(&cluster.own_credentials()).unwrap();
+
+        // A late retry must not undo a newer value.
+        for (key, version) in [("old", 1), ("new", 2), ("old", 1), ("newest", 3)] {
+            let secret = client.set_secret(with_key(key, set(key))).await.unwrap();
+            assert_eq!(secret.into_inner().version, version);
+        }
+        let reused = client.set_secret(with_key("old", set("other"))).await;
+        assert_eq!(reused.unwrap_err().code(), tonic::Code::InvalidArgument);
+
+        for _ in 0..2 {
+            let removed = client.remove_secret(with_key("remove", remove.clone()));
+            assert_eq!(removed.await.unwrap().into_inner().version, 3);
+            let keys = client.rotate_keys(with_key("rotate", api::RotateKeysRequest::default()));
+            assert_eq!(keys.await.unwrap().into_inner().generation, 2);
+        }
+    });
 }
 
 #[test]
@@ -457,7 +523,7 @@ fn an_access_token_refreshes_itself_until_its_account_is_removed() {
         };
         connect(&with(&first)).unwrap().create_token(request).await
     };
-    let derived = tokio::runtime::Runtime::new()
+    let derived = Runtime::new()
         .unwrap()
         .block_on(create)
         .unwrap()

@@ -3,8 +3,8 @@
 use super::approvals::change;
 use super::deployments::require_any_role;
 use super::plans::{PlanComparison, check_ownership, compare};
-use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
-use super::{RpcResult, caller, traceparent};
+use super::runs::{commit_new_runs, previously_started_runs};
+use super::{RpcResult, caller, idempotency_key, traceparent};
 use crate::auth::caller::Caller;
 use crate::catalog::{deliveries, metadata};
 use crate::deploy::approvals::{ApprovalStatus, record_approved};
@@ -19,6 +19,7 @@ use crate::deploy::policy::policy_key;
 use crate::scheduling::runs::new_runs;
 use crate::scheduling::streams::StreamService;
 use crate::server::cluster::Cluster;
+use crate::store::idempotency::IdempotencyKey;
 use crate::store::keys::HerdId;
 use crate::store::runs::RUNS;
 use crate::store::{Barn, BarnError, Transaction};
@@ -53,7 +54,7 @@ pub(super) async fn apply(
     request: Request<api::ApplyRequest>,
 ) -> RpcResult<api::ApplyResponse> {
     let caller = caller(&request)?;
-    let key = IdempotencyKey::from_request(&request, &caller);
+    let key = idempotency_key(cluster, &request, &caller)?;
     let origin = ApplyContext {
         traceparent: traceparent(&request),
         ..ApplyContext::default()

@@ -1,8 +1,8 @@
 //! Starts erasures and replays, and returns their results.
 
 use super::deployments::{not_deployed, or_default, require_reader};
-use super::runs::{IdempotencyKey, commit_new_runs, previously_started_runs};
-use super::{RpcResult, caller, traceparent};
+use super::runs::{commit_new_runs, previously_started_runs};
+use super::{RpcResult, caller, idempotency_key, traceparent};
 use crate::auth::caller::Caller;
 use crate::deploy::deployment::{Deployment, deployment_key};
 use crate::scheduling::jobs::{ERASURE, needs};
@@ -32,15 +32,12 @@ pub(super) fn permission(job: Job) -> Option<Permission> {
 
 pub(super) async fn start_job(
     cluster: &Cluster,
-    mut request: Request<api::StartJobRequest>,
+    request: Request<api::StartJobRequest>,
 ) -> RpcResult<Run> {
     let caller = caller(&request)?;
     let traceparent = traceparent(&request);
-    let job_request = std::mem::take(request.get_mut());
-    // The request hash is stored, and an unkeyed one would reveal the data subject to brute force.
-    let keyring = cluster.vault.keyring()?;
-    let key = IdempotencyKey::from_request(&request, &caller)
-        .map(|key| key.with_content(keyring.request_hash(&job_request.encode_to_vec())));
+    let key = idempotency_key(cluster, &request, &caller)?;
+    let job_request = request.into_inner();
 
     let job = job_request.job();
     let permission = permission(job)

@@ -33,11 +33,11 @@ pub(crate) use logins::LoginsService;
 pub(crate) use service::ClusterService;
 
 use crate::auth::caller::Caller;
+use crate::server::cluster::Cluster;
+use crate::store::idempotency::{IDEMPOTENCY_KEY, IdempotencyKey};
 use runi_telemetry::TraceParent;
 use tonic::{Request, Response, Status};
-
-/// The header that makes a request safe to retry.
-pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
+use zeroize::Zeroizing;
 
 /// The W3C Trace Context header. Runs join the trace of the request that starts them.
 pub(crate) const TRACEPARENT: &str = "traceparent";
@@ -51,6 +51,29 @@ fn traceparent<T>(request: &Request<T>) -> String {
         .get(TRACEPARENT)
         .and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
     parent.map(|parent| parent.to_string()).unwrap_or_default()
+}
+
+/// The idempotency key of a request, if it has one.
+fn idempotency_key<T: prost::Message>(
+    cluster: &Cluster,
+    request: &Request<T>,
+    caller: &Caller,
+) -> Result<Option<IdempotencyKey>, Status> {
+    let header = request.metadata().get(IDEMPOTENCY_KEY);
+    let Some(header) = header.filter(|header| !header.is_empty()) else {
+        return Ok(None);
+    };
+
+    // A scoped token must not receive responses that were stored for a broader one.
+    let scope = serde_json::to_string(&caller.scope).map_err(std::io::Error::from)?;
+    let id = blake3::hash(format!("{}\n{scope}\n{header:?}", caller.name).as_bytes());
+
+    // Requests of different types can have the same encoding. The hash is stored, and an unkeyed
+    // one would expose a secret or a data subject to brute force.
+    let type_name = std::any::type_name::<T>().as_bytes();
+    let content = Zeroizing::new([type_name, &request.get_ref().encode_to_vec()].concat());
+    let content = cluster.vault.keyring()?.request_hash(&content);
+    Ok(Some(IdempotencyKey::new(&id.to_hex(), content)))
 }
 
 /// The authenticated caller of a request.

@@ -1,6 +1,7 @@
 //! Cluster status, join tokens, draining, node removal, key rotation and backups.
 
 use super::accounts::require_admin;
+use super::idempotency_key;
 use super::{RpcResult, caller};
 use crate::auth::encryption::Recipients;
 use crate::server::cluster::Cluster;
@@ -101,8 +102,11 @@ pub(super) async fn rotate_keys(
     request: Request<api::RotateKeysRequest>,
 ) -> RpcResult<api::Keys> {
     let by = require_admin(cluster, &request, "rotate the cluster's keys").await?;
+    let key = idempotency_key(cluster, &request, &by)?;
     let is_compromised = request.into_inner().compromised;
-    let keys = cluster.membership.rotate_keys(is_compromised, &by.name);
+    let keys = cluster
+        .membership
+        .rotate_keys(is_compromised, &by.name, key.as_ref());
     keys.await.map(Response::new)
 }
 

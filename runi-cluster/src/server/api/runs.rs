@@ -1,7 +1,7 @@
 //! Starting, listing, watching and cancelling runs, and reading their logs.
 
 use super::deployments::{is_allowed, not_deployed, or_default, require_reader};
-use super::{IDEMPOTENCY_KEY, RpcResult, caller, traceparent};
+use super::{RpcResult, caller, idempotency_key, traceparent};
 use crate::auth::audit::{only, record_for};
 use crate::auth::caller::Caller;
 use crate::auth::herds::find_herd;
@@ -12,11 +12,11 @@ use crate::scheduling::decisions::replay;
 use crate::scheduling::run_flags::RunFlags;
 use crate::scheduling::runs::{cancel, new_runs};
 use crate::server::cluster::Cluster;
+use crate::store::idempotency::{IdempotencyKey, RequestOutcome};
 use crate::store::keys::HerdId;
 use crate::store::runs::{RUNS, has_ended, latest_key, log_table, put_run};
-use crate::store::table::{Key, Table};
 use crate::store::{BarnError, KeyEvent, Transaction};
-use crate::util::{DAY, blocking, invalid_argument, seconds_now};
+use crate::util::{blocking, invalid_argument, seconds_now};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
@@ -25,12 +25,9 @@ use runi_api::v1::{self as api, Run};
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
 use runi_telemetry::WorkSummary;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status};
-
-const REQUESTS: Table<str, IdempotencyRecord> = Table::new("requests/");
 
 /// The default page size.
 const DEFAULT_PAGE_SIZE: usize = 100;
@@ -56,46 +53,6 @@ pub(super) fn page_size(wanted: u32) -> usize {
     }
 }
 
-/// Identifies a request across retries, so that it starts runs only once.
-pub(crate) struct IdempotencyKey {
-    /// The key of the stored response.
-    key: Key<IdempotencyRecord>,
-    /// The hash of the request.
-    content: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct IdempotencyRecord {
-    lease: String,
-    content: String,
-    runs: Vec<String>,
-}
-
-impl IdempotencyKey {
-    /// Reads the key from a request. `None` if it has none.
-    pub(super) fn from_request(request: &Request<impl Message>, caller: &Caller) -> Option<Self> {
-        let key = request
-            .metadata()
-            .get(IDEMPOTENCY_KEY)
-            .filter(|key| !key.is_empty())?;
-        // A scoped token must not receive responses that were stored for a broader one.
-        let scope = serde_json::to_string(&caller.scope).ok()?;
-        let key = REQUESTS
-            .key(&blake3::hash(format!("{}\n{scope}\n{key:?}", caller.name).as_bytes()).to_hex());
-        Some(Self {
-            key,
-            content: blake3::hash(&request.get_ref().encode_to_vec())
-                .to_hex()
-                .to_string(),
-        })
-    }
-
-    /// Replaces the request hash.
-    pub(super) fn with_content(self, content: String) -> Self {
-        Self { content, ..self }
-    }
-}
-
 /// Finds a run. Returns `NOT_FOUND` if the caller may not see it.
 pub(super) fn visible_run(
     cluster: &Cluster,
@@ -111,8 +68,7 @@ pub(super) fn visible_run(
     }
 }
 
-/// The runs that an earlier request with the same idempotency key started. They are remembered for
-/// about a day after the last retry.
+/// The runs that an earlier request with the same idempotency key started.
 pub(super) async fn previously_started_runs(
     cluster: &Cluster,
     request: Option<&IdempotencyKey>,
@@ -121,14 +77,9 @@ pub(super) async fn previously_started_runs(
     let Some(request) = request else {
         return Ok(None);
     };
-    let Some((known, _)) = request.key.get(&cluster.barn)? else {
+    let Some(known) = request.earlier_outcome(&cluster.barn).await? else {
         return Ok(None);
     };
-    if known.content != request.content {
-        return Err(Status::invalid_argument(format!(
-            "this `{IDEMPOTENCY_KEY}` was already used for a different request; choose a new one"
-        )));
-    }
 
     let run = |id: &String| {
         RUNS.get(&cluster.barn, id)
@@ -145,21 +96,6 @@ pub(super) async fn previously_started_runs(
             .auth
             .require(caller, Permission::ReadRuns, herd)
             .await?;
-    }
-
-    let now = SystemTime::now();
-    // Renew at most hourly, so that retries rarely write. A failed renewal does not affect the
-    // response.
-    if request
-        .key
-        .leased_row(&cluster.barn)?
-        .is_some_and(|(_, until)| until < now + DAY - DAY / 24)
-        && let Err(error) = cluster
-            .barn
-            .commit(Transaction::default().renew(&known.lease, now, DAY))
-            .await
-    {
-        tracing::debug!(%error, "cannot renew the lease of an idempotency key");
     }
     Ok(Some(runs))
 }
@@ -179,15 +115,9 @@ pub(super) async fn commit_new_runs(
         }
     }
 
-    if let Some(IdempotencyKey { key, content }) = request {
+    if let Some(key) = request {
         let runs = runs.iter().map(|run| run.id.clone()).collect();
-        let response = IdempotencyRecord {
-            lease: uuid::Uuid::new_v4().to_string(),
-            content: content.clone(),
-            runs,
-        };
-        transaction = transaction.require(key, 0).try_put(key, &response)?;
-        transaction = transaction.grant(&response.lease, SystemTime::now() + DAY, [key]);
+        transaction = key.record(transaction, RequestOutcome::started(runs))?;
     }
 
     Ok(cluster.barn.commit(transaction).await?.committed)
@@ -198,7 +128,7 @@ pub(super) async fn start_runs(
     request: Request<api::StartRunsRequest>,
 ) -> RpcResult<api::StartRunsResponse> {
     let caller = caller(&request)?;
-    let key = IdempotencyKey::from_request(&request, &caller);
+    let key = idempotency_key(cluster, &request, &caller)?;
     let parent = traceparent(&request);
     let flags = RunFlags::of(request.get_ref());
     let api::StartRunsRequest {

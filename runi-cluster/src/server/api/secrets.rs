@@ -2,10 +2,11 @@
 
 use super::deployments::or_default;
 use super::warnings::unknown_herds;
-use super::{RpcResult, caller};
+use super::{RpcResult, caller, idempotency_key};
 use crate::auth::caller::Caller;
 use crate::auth::secrets::SecretChange;
 use crate::server::cluster::Cluster;
+use crate::store::idempotency::IdempotencyKey;
 use crate::store::keys::HerdId;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
@@ -20,15 +21,21 @@ async fn change(
     name: &str,
     change: SecretChange<'_>,
     force: bool,
+    key: Option<IdempotencyKey>,
 ) -> Result<api::Secret, Status> {
     let auth = &cluster.auth;
     auth.require(caller, Permission::WriteSecrets, herd).await?;
 
     // A write is conditional on what it has read, so only a rejection needs a read barrier.
     let secrets = &cluster.secrets;
-    let attempt = || secrets.change(herd, name, change, force, &caller.name);
+    let attempt = || secrets.change(herd, name, change, force, &caller.name, key.as_ref());
     match attempt().await {
-        Err(error) if matches!(error.code(), Code::NotFound | Code::FailedPrecondition) => {
+        Err(error)
+            if matches!(
+                error.code(),
+                Code::NotFound | Code::FailedPrecondition | Code::Aborted
+            ) =>
+        {
             cluster.barn.catch_up().await?;
             attempt().await
         }
@@ -41,6 +48,7 @@ pub(super) async fn set_secret(
     request: Request<api::SetSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
+    let key = idempotency_key(cluster, &request, &caller)?;
     let request = request.into_inner();
 
     let is_name = |text: &str| {
@@ -58,7 +66,16 @@ pub(super) async fn set_secret(
 
     let herd = HerdId::new(&request.herd, &or_default(request.environment));
     let value = SecretChange::Set(&request.value);
-    let secret = change(cluster, &caller, &herd, &request.name, value, request.force).await?;
+    let secret = change(
+        cluster,
+        &caller,
+        &herd,
+        &request.name,
+        value,
+        request.force,
+        key,
+    )
+    .await?;
 
     let environments = [herd.environment().to_owned()];
     let warnings = unknown_herds(cluster, &caller, &[request.herd], &environments)?;
@@ -70,6 +87,7 @@ pub(super) async fn rotate_secret(
     request: Request<api::RotateSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
+    let key = idempotency_key(cluster, &request, &caller)?;
     let request = request.into_inner();
     let herd = HerdId::new(&request.herd, &or_default(request.environment));
 
@@ -81,6 +99,7 @@ pub(super) async fn rotate_secret(
         &request.name,
         rotate,
         request.force,
+        key,
     )
     .await
     .map(Response::new)
@@ -91,6 +110,7 @@ pub(super) async fn restore_secret(
     request: Request<api::RestoreSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
+    let key = idempotency_key(cluster, &request, &caller)?;
     let request = request.into_inner();
     let herd = HerdId::new(&request.herd, &or_default(request.environment));
 
@@ -102,6 +122,7 @@ pub(super) async fn restore_secret(
         &request.name,
         restore,
         request.force,
+        key,
     )
     .await
     .map(Response::new)
@@ -112,6 +133,7 @@ pub(super) async fn remove_secret(
     request: Request<api::RemoveSecretRequest>,
 ) -> RpcResult<api::Secret> {
     let caller = caller(&request)?;
+    let key = idempotency_key(cluster, &request, &caller)?;
     let request = request.into_inner();
     let herd = HerdId::new(&request.herd, &or_default(request.environment));
 
@@ -123,6 +145,7 @@ pub(super) async fn remove_secret(
         &request.name,
         remove,
         request.force,
+        key,
     )
     .await
     .map(Response::new)

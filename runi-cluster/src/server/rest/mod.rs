@@ -6,11 +6,12 @@
 pub(super) mod oauth;
 mod openapi;
 
-use super::api::{IDEMPOTENCY_KEY, TRACEPARENT};
+use super::api::TRACEPARENT;
 use super::metrics;
 use super::transport::{GrpcServices, grpc};
 use crate::auth::caller::Caller;
 use crate::auth::run_tokens;
+use crate::store::idempotency::IDEMPOTENCY_KEY;
 use crate::util::blocking;
 use bytes::{Buf, BufMut};
 use futures::StreamExt;

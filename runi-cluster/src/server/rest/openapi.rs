@@ -2,13 +2,22 @@
 //! descriptors as the routes themselves.
 
 use super::RestRoute;
-use crate::server::api::IDEMPOTENCY_KEY;
+use crate::store::idempotency::IDEMPOTENCY_KEY;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashMap};
 
 /// The RPCs that accept an idempotency key.
-const IDEMPOTENT_RPCS: [&str; 3] = ["Apply", "StartJob", "StartRuns"];
+const IDEMPOTENT_RPCS: [&str; 8] = [
+    "Apply",
+    "RemoveSecret",
+    "RestoreSecret",
+    "RotateKeys",
+    "RotateSecret",
+    "SetSecret",
+    "StartJob",
+    "StartRuns",
+];
 
 pub(super) fn document(routes: &[RestRoute]) -> Value {
     let mut schemas = BTreeMap::new();
@@ -82,7 +91,7 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
             parameters.push(json!({
                 "name": IDEMPOTENCY_KEY, "in": "header", "schema": { "type": "string" },
                 "description": "Any string. A retry of the same request with the same key within a day \
-                     starts no runs, and returns the same response.",
+                     changes nothing, and returns the same response.",
             }));
         }
 
