@@ -246,7 +246,7 @@ impl<'a> EffectCollector<'a> {
                     .map(|change| (change, None)),
             );
             for output in outputs_of(plans, plan) {
-                let found = inferred::changes(&output, plans, self.make_engine);
+                let found = inferred::changes(&output, &old.workspace, plans, self.make_engine);
                 changes.extend(found.into_iter().map(|change| (change, None)));
             }
             if let Some(old_plan) = earlier {

@@ -1,17 +1,19 @@
 //! Compares the inferred contracts of sinks that declare none, under the rules for declared ones.
 //!
 //! The key always counts. The columns count if a source relies on them, because it has no contract
-//! of its own.
+//! of its own, or if the herd grants other herds access to the dataset.
 
 use super::change::{ChangedItem, ItemChange, ItemKind};
 use super::contract::{self, MakeEngine};
 use super::impact::has_impact;
 use super::outputs::{OutputPair, declared_contract};
 use super::text::base_name;
+use runi_lang::workspace::Workspace;
 use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
 use runi_model::compatibility::rules::{F001, F008, K001};
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{Pipeline, SinkColumn, SinkNode, is_interval_template};
+use runi_model::location_pattern::LocationPattern;
 use runi_model::schema::Column;
 
 /// Whether a change of a scenario is reported under a rule for fields, types or keys.
@@ -22,6 +24,7 @@ pub(super) fn is_about_inferred_contract(change: &ItemChange) -> bool {
 /// The changes of an output that has no declared contract in either version.
 pub(super) fn changes(
     output: &OutputPair<'_>,
+    old_workspace: &Workspace,
     plans: [&[Pipeline]; 2],
     make_engine: MakeEngine<'_>,
 ) -> Vec<ItemChange> {
@@ -38,7 +41,8 @@ pub(super) fn changes(
     let has_readers = plans
         .into_iter()
         .flatten()
-        .any(|plan| infers_contract_from(plan, output.old));
+        .any(|plan| infers_contract_from(plan, output.old))
+        || is_granted(old_workspace, output);
 
     // Readers find columns by name, and `outputs` reports the exceptions.
     contract::compare(&old, &new, make_engine)
@@ -66,6 +70,16 @@ fn inferred_contract(sink: &SinkNode) -> Contract {
         on_fail: OnFail::Fail,
         ..Contract::default()
     }
+}
+
+/// Whether other herds may read an output. Their scenarios can be in any repository.
+fn is_granted(workspace: &Workspace, output: &OutputPair<'_>) -> bool {
+    let dataset = LocationPattern::new(&output.old.location.path);
+    let is_owner = |name: &String| output.old_plan.herd.as_ref().is_none_or(|own| own == name);
+
+    let owners = workspace.herds().iter().filter(|(name, _)| is_owner(name));
+    let mut grants = owners.flat_map(|(_, herd)| &herd.readers);
+    grants.any(|it| it.location == "*" || LocationPattern::new(&it.location).contains(&dataset))
 }
 
 /// Whether a source of `plan` gets its contract from `sink`.

@@ -122,7 +122,12 @@ pub(super) fn changed_columns(
         let mut changes: Vec<ItemChange> = moved_columns(&output)
             .into_iter()
             .chain(rejected_columns(&output, &consumers))
-            .chain(inferred::changes(&output, plans, make_engine))
+            .chain(inferred::changes(
+                &output,
+                workspaces[0],
+                plans,
+                make_engine,
+            ))
             .collect();
         // If the sink's own contract changed, the comparison of contracts reports its columns.
         if new_contract.is_none() || old_contract != new_contract {

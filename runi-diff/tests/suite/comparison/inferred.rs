@@ -1,6 +1,6 @@
 //! Tests of sinks whose contract is inferred.
 
-use super::support::{diff_of_edit, load, messages, rule_ids};
+use super::support::{ROWS, diff, diff_of_edit, load, messages, rule_ids};
 use runi_diff::{DiffFinding, WorkspaceDiff};
 
 const SELECT: &str = "@do select id, grp, amt, at from rows";
@@ -53,6 +53,25 @@ fn a_new_column_breaks_only_the_readers_of_rows_that_lack_it() {
 fn columns_without_readers_may_change() {
     let diff = diff_of_edit(&load("", SELECT, "t"), "amt, at", "at");
     assert_eq!(rule_ids(&diff), ["W009"]);
+}
+
+#[test]
+fn a_read_grant_counts_as_a_reader() {
+    let old = load("", SELECT, "t");
+    let new = old.replace("amt, at", "amt as amount, at");
+
+    for (grant, is_denied) in [("*", true), ("out", true), ("out/other.parquet", false)] {
+        let herd = format!("name = \"fin\"\n[readers]\nweb = [\"{grant}\"]\n");
+        let [before, after] = [&old, &new].map(|feature| {
+            [
+                ("contracts/row.contract", ROWS),
+                ("features/f.dsl", feature.as_str()),
+                ("herds/fin.herd", herd.as_str()),
+                ("Runi.toml", ""),
+            ]
+        });
+        assert_eq!(diff(&before, &after).is_denied(), is_denied, "{grant}");
+    }
 }
 
 #[test]

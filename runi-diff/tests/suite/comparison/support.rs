@@ -206,7 +206,7 @@ pub(crate) fn fixture(rule: &str, side: &str) -> String {
 }
 
 /// The contract of the source in [`load`].
-const ROWS: &str = "Contract: Row
+pub(crate) const ROWS: &str = "Contract: Row
   @key(id)
 
   id    int64   @required
