@@ -64,4 +64,6 @@ pub use execution::views::{UnboundView, ViewScan, fallible_columns, scan_predica
 pub use failure_site::FailureSite;
 pub use functions::bounded::TooLarge;
 pub use functions::size_limits::SizeLimits;
+pub use functions::temporal_input::to_iso_timestamp;
+pub use parser::grammar;
 pub use rewrite::small_groups::suppress_small_groups;

@@ -9,7 +9,6 @@ use crate::rewrite::lifted::NOT_SELECTED;
 use datafusion::common::{Column, DataFusionError, SchemaError, Span};
 use datafusion::sql::sqlparser::tokenizer::{Location, Span as SqlSpan};
 use runi_model::sql::{SqlError, SqlErrorKind};
-use runi_model::text::quoted;
 use std::error::Error;
 use std::ops::Range;
 
@@ -429,32 +428,12 @@ fn ungrouped(message: &str, range: Option<Range<usize>>, text: &SqlText<'_>) -> 
     }
 }
 
-pub(crate) fn duplicate_column(name: &str, text: &SqlText<'_>) -> SqlError {
+fn duplicate_column(name: &str, text: &SqlText<'_>) -> SqlError {
     SqlError {
         kind: SqlErrorKind::Other,
         message: format!("duplicate column `{name}`"),
         range: text.find_word(name),
         help: Some("rename one of them with `as`".to_owned()),
-    }
-}
-
-/// Duplicate output columns that come from a `*`, so their names are not in the text.
-pub(crate) fn duplicate_columns(names: &[&str], text: &SqlText<'_>) -> SqlError {
-    let wildcard = text.last_wildcard();
-    match names {
-        [name] => {
-            let error = duplicate_column(name, text);
-            SqlError {
-                range: wildcard.or(error.range.clone()),
-                ..error
-            }
-        }
-        _ => SqlError {
-            kind: SqlErrorKind::Other,
-            message: format!("duplicate columns {}", quoted(names.iter())),
-            range: wildcard,
-            help: Some("list the columns that you need instead of `*`".to_owned()),
-        },
     }
 }
 

@@ -72,6 +72,19 @@ fn the_error_has_the_expression_its_position_and_the_value() {
 }
 
 #[test]
+fn an_error_in_a_lambda_has_a_location() {
+    let space = space(
+        "select list_transform([s], x -> cast(x as date)) as v from a",
+        "",
+    );
+
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["features/f.dsl:5:41", "cast(x as date)"]);
+}
+
+#[test]
 fn sensitive_values_are_not_shown() {
     for sql in [
         "select count(cast(s as date)) as v from a",

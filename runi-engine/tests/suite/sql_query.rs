@@ -294,18 +294,6 @@ fn errors_have_spans() {
         first("select id from trades where quantity > email").1,
         SqlErrorKind::Type
     );
-    assert_eq!(
-        first("select id, upper(id) as id from trades").1,
-        SqlErrorKind::Other
-    );
-    assert_eq!(
-        errors("select id, upper(id) as id from trades")[0].message,
-        "duplicate column `id`"
-    );
-    assert_eq!(
-        first("select t.*, i.* from trades t join instruments i on t.symbol = i.symbol").1,
-        SqlErrorKind::Other
-    );
     assert_eq!(errors("select prise, quantitty from trades").len(), 2);
 }
 
@@ -707,8 +695,8 @@ fn a_name_that_a_subquery_has_twice_is_ambiguous() {
         "the column `symbol` is ambiguous, because a subquery has it twice"
     );
     assert_eq!(
-        errors(&with("select * from q"))[0].message,
-        "duplicate column `symbol`"
+        typed(&with("select * from q")).renamed_columns[0].name,
+        "symbol_1"
     );
     assert!(
         matches!(&errors(&with("select symbl from q"))[0].kind, SqlErrorKind::UnknownColumn { known, .. } if known == &["symbol", "id"])
@@ -971,4 +959,15 @@ fn rewrites_reject_what_they_would_change() {
         let errors = errors(sql);
         assert!(errors[0].message.contains(message), "{sql}: {errors:?}");
     }
+}
+
+#[test]
+fn repeated_output_columns_get_a_suffix_that_no_other_column_has() {
+    let query = typed(
+        "select id, upper(id) as id, price as id_1, note as id from (select id, price, email as note from trades) as t",
+    );
+
+    let names: Vec<&str> = query.columns.iter().map(|it| it.name.as_str()).collect();
+    assert_eq!(names, ["id", "id_2", "id_1", "id_3"]);
+    assert_eq!(query.renamed_columns.len(), 2);
 }

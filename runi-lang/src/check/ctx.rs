@@ -253,6 +253,14 @@ impl<'a> CheckContext<'a> {
             .ok()?;
         self.impossible_comparisons(sql, &typed.impossible_comparisons);
         self.integer_divisions(sql, &typed.integer_divisions);
+        for column in &typed.renamed_columns {
+            let span = self.span(range_in_file(sql, column.range.as_ref()));
+            self.emit(types::renamed_column(
+                span,
+                &column.written_name,
+                &column.name,
+            ));
+        }
         super::interval::check_zones(
             self,
             sql,

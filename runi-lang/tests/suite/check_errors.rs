@@ -149,7 +149,6 @@ const MISTAKES: &[(&str, &str, &str, &str)] = &[
     ("day    date", "day = date", "E0008", "="),
     ("when price > 100", "wen price > 100", "E0008", "wen"),
     ("when \"it has", "wen \"it has", "E0013", "@wen"),
-    ("select p.id, p.price, v.city", "select p.*, v.*", "E0205", "v.*"),
     ("price * 2", "price * @x", "E0008", "@x"),
     ("price * 2", "price * @step", "E0008", "@step"),
     ("p.id, p.price", "p.id, @x, p.price", "E0008", "@x"),
@@ -354,6 +353,10 @@ const ACTIONS: &[(&str, &[Expected])] = &[
     ("select id from c t where t.side = 'bye'", &[("W0214", "'bye'", "`bye`")]),
     ("with x as (select side as way from c) select case way when 'by' then 1 end as n from x", &[("W0214", "'by'", "`way` is never `by`")]),
     ("select id from c where upper(side) = 'BUY'", &[]),
+    ("select c.id, d.* from c join d on c.id = d.id", &[("W0216", "d.*", "named `id_1`")]),
+    ("select -id as price, price from c order by price", &[("E0204", "price", "is ambiguous")]),
+    ("select * replace (-id as id) from c order by id fetch first row with ties", &[("E0204", "fetch", "not supported")]),
+    ("select id, unnest([1, 2]) as n from c order by id fetch first row with ties", &[("E0204", "fetch", "not supported")]),
     ("x = id / 2", &[("W0215", "/", "`id / 2` divides integers")]),
     ("select cast(count(id) / count(*) as double) as x from c", &[("W0215", "/", "divides integers")]),
     ("select sum(id) / count(*) as x from c", &[]),
@@ -385,7 +388,7 @@ fn errors_in_sql_have_the_right_span() {
             .diagnostics
             .iter()
             .filter(|problem| {
-                problem.is_error() || problem.code == "W0214" || problem.code == "W0215"
+                problem.is_error() || ["W0214", "W0215", "W0216"].contains(&&*problem.code)
             })
             .collect();
         assert!(

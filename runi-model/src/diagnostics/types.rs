@@ -34,6 +34,8 @@ codes! {
     IMPOSSIBLE_COMPARISON = "W0214", "impossible-comparison", Warning;
     /// `/` between integers, which drops the fraction.
     INTEGER_DIVISION = "W0215", "integer-division", Warning;
+    /// A query has two output columns with the same name.
+    RENAMED_COLUMN = "W0216", "renamed-duplicate-column", Warning;
 }
 
 /// Builds [`SQL_SYNTAX`]. `message` comes from the engine's parser.
@@ -245,6 +247,16 @@ pub fn integer_division(span: DiagnosticSpan, sql: &str) -> Diagnostic {
             "for a fraction, cast before the division: `cast(a as double) / b`; for a whole \
              number, write `a // b`",
         )
+}
+
+/// Builds [`RENAMED_COLUMN`].
+#[must_use]
+pub fn renamed_column(span: DiagnosticSpan, written_name: &str, name: &str) -> Diagnostic {
+    let message =
+        format!("the query already has a column `{written_name}`, so this one is named `{name}`");
+    Diagnostic::new(&RENAMED_COLUMN, span, message)
+        .with_label("duplicate name")
+        .with_help("name it with `as`, or leave it out with `* exclude (…)` or `join … using (…)`")
 }
 
 /// Builds [`IMPOSSIBLE_COMPARISON`]. `values` are those of the enum; when empty, `column` is

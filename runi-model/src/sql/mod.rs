@@ -175,6 +175,16 @@ pub struct TypedQuery {
     /// Comparisons of enum columns with strings that are not among their values.
     pub impossible_comparisons: Vec<ImpossibleComparison>,
     pub integer_divisions: Vec<IntegerDivision>,
+    pub renamed_columns: Vec<RenamedColumn>,
+}
+
+/// An output column that has a suffix, because an earlier one has its name.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RenamedColumn {
+    pub written_name: String,
+    pub name: String,
+    /// The byte range in the SQL; `None` means all of it.
+    pub range: Option<Range<usize>>,
 }
 
 /// The kind of an SQL error. The compiler maps each to a code.

@@ -4,6 +4,7 @@
 //!   inexact (see `moving_frames`).
 //! - Some ignore or reject `distinct` (see `distinct_rows`).
 //! - `percentile_cont` interpolates with only six digits (see `percentiles`).
+//! - Percentiles accept only numbers (see `temporal_percentiles`).
 //! - Grouped `corr` sums squares, which is numerically unstable for large values, and
 //!   ungrouped `corr` turns NaN into null (see `correlation`).
 //! - Results can be any NaN, and grouped `min` and `max` mishandle NaN and infinity (see `floats`).
@@ -13,6 +14,9 @@ use super::distinct_rows::DistinctRows;
 use super::floats::{CanonicalResult, float_extremes};
 use super::moving_frames::MovingFrame;
 use super::percentiles::Percentile;
+use super::temporal_percentiles::{
+    TemporalPercentile, is_temporal_percentile, with_temporal_overloads,
+};
 use crate::forward::forward;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue};
@@ -76,31 +80,37 @@ pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     if ALREADY_CORRECT.contains(&function.name()) {
         function
     } else {
-        Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate {
-            inner: function,
-        }))
+        Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate::new(
+            function,
+        )))
     }
 }
 
 /// Wraps `min` or `max` for a float argument. Other calls stay unwrapped, so that statistics can
 /// answer them.
 pub(crate) fn corrected_extreme(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    let wrapped = CorrectedAggregate { inner: function };
+    let wrapped = CorrectedAggregate::new(function);
     Arc::new(AggregateUDF::new_from_impl(wrapped))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CorrectedAggregate {
     inner: Arc<AggregateUDF>,
+    signature: Signature,
 }
 
 impl CorrectedAggregate {
-    fn needs_distinct_rows(&self, is_distinct: bool) -> bool {
+    fn new(inner: Arc<AggregateUDF>) -> Self {
+        let signature = with_temporal_overloads(&inner);
+        Self { inner, signature }
+    }
+
+    fn needs_distinct_rows(&self, is_distinct: bool, result: &ArrowType) -> bool {
+        let name = self.inner.name();
         is_distinct
-            && SUM_BASED
-                .iter()
-                .chain(&WITHOUT_DISTINCT)
-                .any(|name| *name == self.inner.name())
+            && (SUM_BASED.contains(&name)
+                || WITHOUT_DISTINCT.contains(&name)
+                || is_temporal_percentile(name, result))
     }
 }
 
@@ -115,7 +125,7 @@ fn adds_floats(function: &AggregateUDF, args: &AccumulatorArgs<'_>) -> bool {
 
 impl AggregateUDFImpl for CorrectedAggregate {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        if self.needs_distinct_rows(args.is_distinct) {
+        if self.needs_distinct_rows(args.is_distinct, args.return_type()) {
             let types = args
                 .expr_fields
                 .iter()
@@ -128,6 +138,9 @@ impl AggregateUDFImpl for CorrectedAggregate {
                 })?,
                 types,
             )));
+        }
+        if is_temporal_percentile(self.inner.name(), args.return_type()) {
+            return Ok(Box::new(TemporalPercentile::new(self.inner.name(), &args)?));
         }
         if !args.return_type().is_floating() {
             return self.inner.accumulator(args);
@@ -163,7 +176,7 @@ impl AggregateUDFImpl for CorrectedAggregate {
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
-        if self.needs_distinct_rows(args.is_distinct) {
+        if self.needs_distinct_rows(args.is_distinct, args.return_type()) {
             return Ok(DistinctRows::state_fields(&args));
         }
         self.inner.state_fields(args)
@@ -171,7 +184,8 @@ impl AggregateUDFImpl for CorrectedAggregate {
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
         self.inner.name() != "percentile_cont"
-            && !self.needs_distinct_rows(args.is_distinct)
+            && !is_temporal_percentile(self.inner.name(), args.return_type())
+            && !self.needs_distinct_rows(args.is_distinct, args.return_type())
             && self.inner.groups_accumulator_supported(args)
     }
 
@@ -201,9 +215,9 @@ impl AggregateUDFImpl for CorrectedAggregate {
         let ordered =
             Arc::clone(self.inner.inner()).with_beneficial_ordering(beneficial_ordering)?;
         Ok(ordered.map(|inner| -> Arc<dyn AggregateUDFImpl> {
-            Arc::new(Self {
-                inner: Arc::new(AggregateUDF::new_from_shared_impl(inner)),
-            })
+            Arc::new(Self::new(Arc::new(AggregateUDF::new_from_shared_impl(
+                inner,
+            ))))
         }))
     }
 
@@ -212,6 +226,10 @@ impl AggregateUDFImpl for CorrectedAggregate {
             ReversedUDAF::Reversed(function) => ReversedUDAF::Reversed(corrected(function)),
             other => other,
         }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
     }
 
     // Everything else is delegated.
@@ -225,7 +243,6 @@ impl AggregateUDFImpl for CorrectedAggregate {
         fn window_function_schema_name(&self, params: &WindowFunctionParams) -> Result<String>;
         fn display_name(&self, params: &AggregateFunctionParams) -> Result<String>;
         fn window_function_display_name(&self, params: &WindowFunctionParams) -> Result<String>;
-        fn signature(&self) -> &Signature;
         fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
         fn return_field(&self, args: &[FieldRef]) -> Result<FieldRef>;
         fn is_nullable(&self) -> bool;

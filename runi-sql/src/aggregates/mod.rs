@@ -9,3 +9,4 @@ mod interval_sum;
 mod moving_frames;
 mod percentiles;
 pub(crate) mod sums;
+mod temporal_percentiles;

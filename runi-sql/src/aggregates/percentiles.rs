@@ -27,18 +27,7 @@ impl Percentile {
     ///
     /// If the percentile is not a literal.
     pub(super) fn new(args: &AccumulatorArgs<'_>) -> Result<Self> {
-        let fraction = match args.exprs.get(1) {
-            Some(fraction) => {
-                fraction.evaluate(&RecordBatch::new_empty(Arc::new(args.schema.clone())))?
-            }
-            None => return plan_err!("`percentile_cont` takes two arguments"),
-        };
-        let ColumnarValue::Scalar(fraction) = fraction else {
-            return plan_err!("the percentile must be a literal");
-        };
-        let ScalarValue::Float64(Some(fraction)) = fraction.cast_to(&ArrowType::Float64)? else {
-            return plan_err!("the percentile cannot be null");
-        };
+        let fraction = fraction(args)?;
         let is_descending = args
             .order_bys
             .first()
@@ -60,6 +49,22 @@ impl Percentile {
         };
         (index < self.values.len())
             .then(|| *self.values.select_nth_unstable_by(index, f64::total_cmp).1)
+    }
+}
+
+/// The second argument of `percentile_cont`.
+pub(super) fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
+    let Some(fraction) = args.exprs.get(1) else {
+        return plan_err!("`percentile_cont` takes two arguments");
+    };
+    let no_rows = RecordBatch::new_empty(Arc::new(args.schema.clone()));
+    let ColumnarValue::Scalar(fraction) = fraction.evaluate(&no_rows)? else {
+        return plan_err!("the percentile must be a literal");
+    };
+
+    match fraction.cast_to(&ArrowType::Float64)? {
+        ScalarValue::Float64(Some(fraction)) if (0.0..=1.0).contains(&fraction) => Ok(fraction),
+        _ => plan_err!("the percentile must be a number from 0 to 1"),
     }
 }
 

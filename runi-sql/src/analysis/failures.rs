@@ -7,6 +7,7 @@ use crate::functions::nested_text::has_nested_dates;
 use crate::functions::registry::{SIZED, never_fails};
 use crate::functions::time_limits::{is_total_shift, resolves_local_time};
 use arrow::datatypes::{DataType as ArrowType, TimeUnit as ArrowTimeUnit};
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
@@ -36,7 +37,7 @@ pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
         Expr::ScalarFunction(function) => call_can_fail(function, schema),
         Expr::HigherOrderFunction(_) => true,
         // The type check has already evaluated constants.
-        Expr::Cast(cast) if !cast.expr.any_column_refs() => {
+        Expr::Cast(cast) if is_constant(&cast.expr) => {
             matches!(&*cast.expr, Expr::Literal(value, _) if value.cast_to(cast.field.data_type()).is_err())
         }
         Expr::Cast(cast) => cast_can_fail(&cast.expr, cast.field.data_type(), schema),
@@ -46,6 +47,12 @@ pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether an expression reads neither a column nor the parameter of a lambda.
+pub(crate) fn is_constant(expr: &Expr) -> bool {
+    let is_input = |part: &Expr| Ok(matches!(part, Expr::Column(_) | Expr::LambdaVariable(_)));
+    !expr.exists(is_input).unwrap_or(true)
 }
 
 fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {

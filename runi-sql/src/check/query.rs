@@ -9,16 +9,15 @@ use super::trial::trial_run;
 use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
 use crate::execution::recursion::{plan_recursions, reject_correlated_recursion};
+use crate::functions::checked::check_plan_arithmetic;
 use crate::functions::registry::{FunctionCatalog, FunctionScope, UNNEST};
 use crate::messages::{
-    CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, duplicate_column,
-    duplicate_columns, needs_span, not_allowed,
+    CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, needs_span, not_allowed,
 };
 use crate::parser::cast_names::{reject_equal_names, with_named_casts};
-use crate::parser::corrections::written_name;
 use crate::parser::nesting::reject_deep_query;
 use crate::parser::outer_columns::with_outer_columns;
-use crate::parser::repeated_names::{remove_repeated_groups, without_number};
+use crate::parser::repeated_names::{remove_repeated_groups, with_distinct_names};
 use crate::parser::resolve::Relation;
 use crate::parser::sort_keys::with_selected_sort_keys;
 use crate::parser::text::SqlText;
@@ -44,10 +43,9 @@ use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit
 use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_io::types::from_arrow;
 use runi_model::sql::{
-    ImpossibleComparison, Influence, IntegerDivision, LineageCertainty, SqlError, SqlErrorKind,
-    TypedColumn, TypedQuery,
+    ImpossibleComparison, Influence, IntegerDivision, LineageCertainty, RenamedColumn, SqlError,
+    SqlErrorKind, TypedColumn, TypedQuery,
 };
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -69,7 +67,7 @@ pub(crate) fn type_verified_query(
         columns: &[],
         views: &[],
     };
-    let plan = plan_query(engine, text, views)?;
+    let (plan, renamed_columns) = plan_with_renames(engine, text, views)?;
     let integer_divisions = find_integer_divisions(&plan, text);
     let plan = coerce_types(engine, plan).map_err(|error| convert(&error, text, known))?;
 
@@ -77,6 +75,7 @@ pub(crate) fn type_verified_query(
     Ok(TypedQuery {
         impossible_comparisons,
         integer_divisions,
+        renamed_columns,
         ..describe(&plan, text)?
     })
 }
@@ -86,7 +85,7 @@ fn type_plan(
     text: &SqlText<'_>,
     views: &[PlannerView],
 ) -> Result<TypedQuery, Vec<SqlError>> {
-    let plan = plan_query(engine, text, views)?;
+    let (plan, renamed_columns) = plan_with_renames(engine, text, views)?;
     let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
     let known = KnownNames {
         columns: &[],
@@ -100,6 +99,7 @@ fn type_plan(
     Ok(TypedQuery {
         impossible_comparisons,
         integer_divisions,
+        renamed_columns,
         ..typed
     })
 }
@@ -215,8 +215,15 @@ fn reject_unplannable(
         .and_then(rewrite_subqueries)
         .map_err(|error| convert(&error, text, known))?;
     let analyzed = without_iteration(analyzed).map_err(|error| convert(&error, text, known))?;
-    let plan =
-        optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
+    // Constant folding rejects some casts that a run replaces. Replacing them always would slow the
+    // check down.
+    let plan = optimize(analyzed.clone(), functions).or_else(|error| {
+        let replaced = check_plan_arithmetic(analyzed.clone());
+        replaced
+            .and_then(|plan| optimize(plan, functions))
+            .map_err(|_| error)
+    });
+    let plan = plan.map_err(|error| convert(&error, text, known))?;
 
     let (mut has_outer_column, mut membership) = (false, None);
     let walked = plan.apply_with_subqueries(|plan| {
@@ -301,6 +308,14 @@ pub(crate) fn plan_query(
     text: &SqlText<'_>,
     views: &[PlannerView],
 ) -> Result<LogicalPlan, Vec<SqlError>> {
+    plan_with_renames(engine, text, views).map(|(plan, _)| plan)
+}
+
+fn plan_with_renames(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[PlannerView],
+) -> Result<(LogicalPlan, Vec<RenamedColumn>), Vec<SqlError>> {
     let query = text.parse_query(&relations(views))?;
     reject_deep_query(&query, text)?;
 
@@ -310,36 +325,27 @@ pub(crate) fn plan_query(
         errors: Vec::new(),
     };
     let _ = query.visit(&mut rules);
-    rules.errors.extend(repeated_names(&query, text));
     if !rules.errors.is_empty() {
         return Err(rules.errors);
     }
 
     let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
-    let plan = plan_ast(engine, query, views).map_err(|error| {
-        convert(
-            &error,
-            text,
-            KnownNames {
-                columns: &[],
-                views: &names,
-            },
-        )
-    })?;
+    let known = KnownNames {
+        columns: &[],
+        views: &names,
+    };
+    let (plan, renamed) = plan_ast(engine, query, views)
+        .and_then(with_distinct_names)
+        .map_err(|error| convert(&error, text, known))?;
 
-    let mut seen = BTreeSet::new();
-    let names = plan
-        .schema()
-        .fields()
-        .iter()
-        .map(|field| without_number(field.name()));
-    let repeated: BTreeSet<&str> = names.filter(|name| !seen.insert(*name)).collect();
-    let repeated: Vec<&str> = repeated.into_iter().collect();
-    if repeated.is_empty() {
-        Ok(plan)
-    } else {
-        Err(vec![duplicate_columns(&repeated, text)])
-    }
+    let describe = |(written_name, name): (String, String)| RenamedColumn {
+        range: text
+            .last_wildcard()
+            .or_else(|| text.find_word(&written_name)),
+        written_name,
+        name,
+    };
+    Ok((plan, renamed.into_iter().map(describe).collect()))
 }
 
 fn plan_ast(
@@ -375,22 +381,6 @@ fn plan_ast(
             .find_map(|query| plan(query).ok())
             .ok_or(error)
     })
-}
-
-/// Finds duplicate names of output columns. DataFusion would call some of them ambiguous.
-fn repeated_names(query: &ast::Query, text: &SqlText<'_>) -> Vec<SqlError> {
-    let SetExpr::Select(select) = query.body.as_ref() else {
-        return Vec::new();
-    };
-    let mut seen = BTreeSet::new();
-    let names = select.projection.iter().filter_map(written_name);
-    names
-        .filter(|name| !seen.insert(name.value.clone()))
-        .map(|name| SqlError {
-            range: text.known_range(name.span),
-            ..duplicate_column(&name.value, text)
-        })
-        .collect()
 }
 
 fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<SqlError>> {
@@ -447,6 +437,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
         reads_clock: lineage.properties.reads_clock,
         impossible_comparisons: Vec::new(),
         integer_divisions: Vec::new(),
+        renamed_columns: Vec::new(),
     })
 }
 
@@ -596,7 +587,8 @@ impl QueryRules<'_> {
 
     fn reject_ignored_in_query(&mut self, query: &ast::Query) {
         let clauses = [
-            (!query.locks.is_empty() || query.for_clause.is_some(), "for"),
+            (!query.locks.is_empty(), "for update"),
+            (query.for_clause.is_some(), "for"),
             (query.settings.is_some(), "settings"),
             (query.format_clause.is_some(), "format"),
             (query.fetch.is_some(), "fetch"),

@@ -13,6 +13,7 @@ use crate::parser::nesting::with_stack;
 use crate::planner::{recompute_schemas, rewrite_expressions};
 use crate::rewrite::guarded::{can_fail, guard};
 use crate::rewrite::null_safe_joins::extract_null_safe_keys;
+use crate::rewrite::window_keys::project_window_keys;
 use async_trait::async_trait;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -82,7 +83,7 @@ fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = locate_failures(plan)?;
 
     // The optimizer and the guards change which columns can be null, also for the plans above.
-    recompute_schemas(plan)
+    project_window_keys(recompute_schemas(plan)?)
 }
 
 /// Evaluates the parts of a condition that can fail only in rows where the others are true.

@@ -5,7 +5,7 @@
 //! per row: only after a failure, the batch is bisected.
 
 use super::evaluate::{DIVISION_BY_ZERO, evaluation_message, plugin_error};
-use crate::analysis::failures::can_fail;
+use crate::analysis::failures::{can_fail, is_constant};
 use crate::failure_site::{FailedOperation, FailureColumn, FailureSite, ScannedColumns};
 use crate::functions::checked::CHECKED;
 use crate::planner::rewrite_expressions;
@@ -71,14 +71,10 @@ fn locate(
     schema: &DFSchema,
     scanned: &Arc<ScannedColumns>,
 ) -> Result<Transformed<Expr>> {
-    if matches!(expr, Expr::Lambda(_)) {
-        return Ok(Transformed::no(expr));
-    }
-
     let is_wrapped = matches!(
         expr,
         Expr::ScalarFunction(_) | Expr::Cast(_) | Expr::BinaryExpr(_)
-    ) && expr.any_column_refs()
+    ) && !is_constant(&expr)
         && can_fail(&expr, schema);
     if !is_wrapped {
         return expr.map_children(|part| locate(part, schema, scanned));

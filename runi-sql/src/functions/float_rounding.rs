@@ -1,4 +1,4 @@
-//! Rounds a `float64` by its exact value, as DuckDB 2 does.
+//! Rounds a float by its exact value, as DuckDB 2 does.
 //!
 //! DataFusion computes `round(x * 100) / 100`. The float 2.675 is less than that number, but its product
 //! is rounded to 267.5, and then up.
@@ -42,7 +42,7 @@ impl ScalarUDFImpl for ExactRounding {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let types: Vec<ArrowType> = args.args.iter().map(ColumnarValue::data_type).collect();
-        let [ArrowType::Float64, _] = types.as_slice() else {
+        let [ty @ (ArrowType::Float32 | ArrowType::Float64), _] = types.as_slice() else {
             return self.inner.invoke_with_args(args);
         };
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
@@ -51,9 +51,10 @@ impl ScalarUDFImpl for ExactRounding {
         };
 
         let places = cast(places, &ArrowType::Int32)?;
+        let values = cast(values, &ArrowType::Float64)?;
         let values = values.as_primitive::<Float64Type>();
         let rounded: Float64Array = binary(values, places.as_primitive::<Int32Type>(), round)?;
-        columnar(Arc::new(rounded), all_scalar(&args))
+        columnar(cast(&rounded, ty)?, all_scalar(&args))
     }
 }
 

@@ -28,6 +28,11 @@ use std::sync::Arc;
 pub(super) const CANONICAL_NANS: &str = "canonical_nans";
 pub(super) const POSITIVE_ZEROS: &str = "positive_zeros";
 
+/// Whether a function only changes the bits of NaNs or zeros.
+pub(crate) fn is_normalization(function: &str) -> bool {
+    [CANONICAL_NANS, POSITIVE_ZEROS].contains(&function)
+}
+
 /// Functions whose results contain only the NaNs of their arguments.
 const PRESERVE_NANS: &[&str] = &[
     CANONICAL_NANS,

@@ -134,6 +134,20 @@ fn is_iso(text: &str, zone: ZoneUse) -> bool {
     }
 }
 
+/// Rewrites a date or a timestamp to ISO 8601, as a cast does. Its zone is dropped unless `has_zone` is
+/// set. `None` if the text needs no change, or has no known format.
+#[must_use]
+pub fn to_iso_timestamp(text: &str, has_zone: bool) -> Option<String> {
+    to_iso(
+        text,
+        if has_zone {
+            ZoneUse::Applied
+        } else {
+            ZoneUse::Ignored
+        },
+    )
+}
+
 /// `None` if the text needs no change, or has no known format.
 fn to_iso(text: &str, zone_use: ZoneUse) -> Option<String> {
     if is_iso(text, zone_use) {

@@ -116,6 +116,11 @@ fn normalize_aggregate(call: &mut Function, name: &str, expander: &Expander<'_>)
             };
             list.args = list.args.drain(..).flat_map(pair).collect();
         }
+        // The planner would take the order for `within group`, and so for the value.
+        "percentile_cont" | "quantile_cont" | "approx_percentile_cont" if list.args.len() > 1 => {
+            list.clauses
+                .retain(|it| !matches!(it, FunctionArgumentClause::OrderBy(_)));
+        }
         "string_agg" if !call.within_group.is_empty() => {
             let order = std::mem::take(&mut call.within_group);
             list.clauses.push(FunctionArgumentClause::OrderBy(order));

@@ -115,22 +115,20 @@ fn has_zone(written: &str) -> bool {
 /// - Removes repeated expressions from `order by`. They change nothing, but DataFusion panics.
 /// - Gives columns with the same name or without a name in the later parts of a union different
 ///   names. Only those of the first part matter.
-/// - Gives columns with the same name in a subquery different names (see
+/// - Gives columns with the same name in a select list different names (see
 ///   [`repeated_names`](super::repeated_names)).
 pub(crate) fn correct_names(query: &mut ast::Query) {
-    let _ = VisitMut::visit(query, &mut NameCorrector { depth: 0 });
+    let _ = VisitMut::visit(query, &mut NameCorrector);
 }
 
-struct NameCorrector {
-    /// The number of queries around a part.
-    depth: usize,
-}
+struct NameCorrector;
 
 impl VisitorMut for NameCorrector {
     type Break = ();
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
         if let ast::Expr::Function(function) = expr {
+            move_order_into_window(function);
             if let ast::FunctionArguments::List(list) = &mut function.args {
                 for clause in &mut list.clauses {
                     if let ast::FunctionArgumentClause::OrderBy(order) = clause {
@@ -152,12 +150,9 @@ impl VisitorMut for NameCorrector {
 
     fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
         name_parts(&mut query.body, true);
-        if self.depth > 0
-            && let Some(select) = first_select(&mut query.body)
-        {
+        if let Some(select) = first_select(&mut query.body) {
             number_repeated_columns(select);
         }
-        self.depth += 1;
 
         if let Some(ast::OrderBy {
             kind: ast::OrderByKind::Expressions(order),
@@ -192,10 +187,24 @@ impl VisitorMut for NameCorrector {
 
         ControlFlow::Continue(())
     }
+}
 
-    fn post_visit_query(&mut self, _: &mut ast::Query) -> ControlFlow<()> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
+/// Rewrites `array_agg(a order by b) over (partition by c)`, whose frame is the whole partition.
+fn move_order_into_window(function: &mut ast::Function) {
+    if let Some(ast::WindowType::WindowSpec(window)) = &mut function.over
+        && window.order_by.is_empty()
+        && window.window_frame.is_none()
+        && let ast::FunctionArguments::List(list) = &mut function.args
+        && list.duplicate_treatment.is_none()
+        && let [ast::FunctionArgumentClause::OrderBy(order)] = list.clauses.as_mut_slice()
+    {
+        window.order_by = std::mem::take(order);
+        window.window_frame = Some(ast::WindowFrame {
+            units: ast::WindowFrameUnits::Rows,
+            start_bound: ast::WindowFrameBound::Preceding(None),
+            end_bound: Some(ast::WindowFrameBound::Following(None)),
+        });
+        list.clauses.clear();
     }
 }
 

@@ -145,7 +145,9 @@ fn postgres_format<'f>(
     let is_field = |part: &FormatPart<'_>| !matches!(part, FormatPart::Text(_));
     let message = match split_format(format) {
         Ok(parts) if parts.iter().any(is_field) => return Ok(Some(parts)),
-        Ok(_) => format!("the format `{format}` has no part of a date"),
+        Ok(_) => format!(
+            "the format `{format}` has no part of a date, and is not a supported number format"
+        ),
         Err(pattern) => format!("the date pattern `{pattern}` is not supported"),
     };
     expander.reject(span, message, help)

@@ -2,6 +2,7 @@
 //! and DuckDB, and the types of contracts.
 
 use super::calls::call_with;
+use super::grammar::BETWEEN_SYMMETRIC;
 use super::lambdas::{begins_comprehension, lambda_arrow, parse_body, parse_comprehension};
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
@@ -24,9 +25,6 @@ const OPERANDS_MAX: usize = 200;
 
 /// The precedence of `^`: above `*`, and below `::` and a unary minus.
 const POWER_PRECEDENCE: u8 = 45;
-
-/// The custom operator for `x between symmetric a and b`. Its right operand is `(a, b)`.
-pub(super) const BETWEEN_SYMMETRIC: &str = "between symmetric";
 
 /// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b`
 /// contains an operator), backticks do not quote, `$name` is always a parameter, and some operators

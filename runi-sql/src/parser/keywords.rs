@@ -78,6 +78,32 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
     }
 }
 
+/// Inserts the `where` that DuckDB lets one omit in `count(*) filter (paid)`.
+pub(super) fn add_implicit_wheres(tokens: &mut Vec<TokenWithSpan>) {
+    let significant = tokens.iter().enumerate();
+    let significant: Vec<_> = significant
+        .filter(|(_, it)| !matches!(it.token, Token::Whitespace(_)))
+        .collect();
+
+    let missing = significant.windows(4).filter_map(|window| match window {
+        [(_, close), (_, filter), (_, open), (position, first)]
+            if close.token == Token::RParen
+                && is(filter, Keyword::FILTER)
+                && open.token == Token::LParen
+                && !is(first, Keyword::WHERE) =>
+        {
+            Some((*position, open.span))
+        }
+        _ => None,
+    });
+    for (position, span) in missing.rev().collect::<Vec<_>>() {
+        tokens.insert(
+            position,
+            TokenWithSpan::new(Token::make_keyword("WHERE"), span),
+        );
+    }
+}
+
 /// Inserts `select *` into each query that has only a `from`. The parser would accept no clause after it.
 pub(super) fn add_implicit_selects(tokens: &mut Vec<TokenWithSpan>) {
     /// The query in one pair of parentheses.

@@ -10,6 +10,7 @@ mod date_formats;
 mod date_parts;
 pub(crate) mod dialect;
 mod formats;
+pub mod grammar;
 mod keywords;
 mod lambdas;
 mod lists;

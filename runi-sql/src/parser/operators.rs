@@ -2,7 +2,7 @@
 
 use super::calls::{call_with, json_path, plain_arguments};
 use super::date_parts::{computed_interval, extract};
-use super::dialect::BETWEEN_SYMMETRIC;
+use super::grammar::BETWEEN_SYMMETRIC;
 use super::lists::{expand_list_literal, literal_items};
 use super::row_comparisons::{balanced, expand_row_comparison};
 use super::template::{Expander, Rewritten, string, string_of, take};

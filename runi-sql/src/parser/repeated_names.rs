@@ -4,16 +4,18 @@
 //! - DataFusion rejects `select a, a` in a subquery too. In PostgreSQL, only a use of the ambiguous
 //!   name is an error. So the columns get names that no query can contain, and an unknown column is
 //!   called ambiguous if the subquery has it twice.
+//! - The output columns of a step need distinct names, so repeated ones get a suffix, as in DuckDB.
 
 use super::corrections::written_name;
 use super::template::take;
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
-use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Projection};
 use datafusion::sql::sqlparser::ast::{self, Ident, Select, SelectItem, visit_expressions_mut};
 use rustc_hash::FxHashSet;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// Separates the written name of a column from its number.
 const SEPARATOR: char = '\u{1f}';
@@ -41,7 +43,7 @@ pub(crate) fn remove_repeated_groups(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-/// Gives the columns with the same name in a subquery different names.
+/// Gives the columns with the same name in a select list different names.
 pub(crate) fn number_repeated_columns(select: &mut Select) {
     let name = |item: &SelectItem| {
         written_name(item).map_or_else(|| without_casts(item), |name| name.value.clone())
@@ -84,4 +86,37 @@ fn without_casts(item: &SelectItem) -> String {
 /// The name of a column as the query has it.
 pub(crate) fn without_number(name: &str) -> &str {
     name.split(SEPARATOR).next().unwrap_or(name)
+}
+
+/// Gives each output column its written name, with a suffix such as `_1` if an earlier one has it.
+/// Also returns the written and the new names of those with a suffix.
+pub(crate) fn with_distinct_names(
+    plan: LogicalPlan,
+) -> Result<(LogicalPlan, Vec<(String, String)>)> {
+    let columns = plan.schema().columns();
+    let written: BTreeSet<&str> = columns.iter().map(|it| without_number(&it.name)).collect();
+    if written.len() == columns.len() {
+        return Ok((plan, Vec::new()));
+    }
+
+    let mut used = BTreeSet::new();
+    let (mut items, mut renamed) = (Vec::new(), Vec::new());
+    for column in &columns {
+        let own = without_number(&column.name);
+        let mut name = own.to_owned();
+        let mut number = 0;
+        while used.contains(&name) || number > 0 && written.contains(name.as_str()) {
+            number += 1;
+            name = format!("{own}_{number}");
+        }
+
+        if number > 0 {
+            renamed.push((own.to_owned(), name.clone()));
+        }
+        items.push(Expr::Column(column.clone()).alias(&name));
+        used.insert(name);
+    }
+
+    let projection = Projection::try_new(items, Arc::new(plan))?;
+    Ok((LogicalPlan::Projection(projection), renamed))
 }

@@ -8,8 +8,7 @@ use super::chaining::unchain_calls;
 use super::common_columns::merge_common_columns;
 use super::corrections::{apply_standard, correct_names};
 use super::dialect::RuniDialect;
-use super::keywords::{add_implicit_selects, rewrite_keywords};
-use super::lambdas::mark_lambdas;
+use super::grammar::prepare_tokens;
 use super::named_windows::extend_windows;
 use super::nesting::{reject_long_chains, reject_many_copies};
 use super::resolve::{Relation, resolve_names};
@@ -50,19 +49,14 @@ impl<'a> SqlText<'a> {
 
         let mut bound = Vec::with_capacity(tokens.len());
         let mut errors = Vec::new();
-        for mut token in tokens {
-            if let Token::Number(number, _) = &mut token.token {
-                number.retain(|digit| digit != '_');
-            }
-
+        for token in tokens {
             let replacement = match &token.token {
                 // In standard SQL, `1e9` is a float. DataFusion would make it a decimal, like
                 // `0.05`.
                 Token::Number(number, _) if number.contains(['e', 'E']) => {
-                    value_tokens(&DataType::Float64, Some(number))
+                    value_tokens(&DataType::Float64, Some(&number.replace('_', "")))
                 }
-                Token::Placeholder(operator) if operator == "?" => Ok(vec![Token::Question]),
-                Token::Placeholder(placeholder) => {
+                Token::Placeholder(placeholder) if placeholder != "?" => {
                     parameter_tokens(placeholder.trim_start_matches('$'), bindings)
                 }
                 Token::Sharp => {
@@ -71,7 +65,7 @@ impl<'a> SqlText<'a> {
                     Err(Box::new(not_allowed("`#` is not an operator", None, help)))
                 }
                 _ => {
-                    bound.push(plain_name(token));
+                    bound.push(token);
                     continue;
                 }
             };
@@ -94,10 +88,7 @@ impl<'a> SqlText<'a> {
                 .err()
                 .map(|error| *error),
         );
-        plain_functions(&mut bound);
-        rewrite_keywords(&mut bound);
-        mark_lambdas(&mut bound);
-        add_implicit_selects(&mut bound);
+        prepare_tokens(&mut bound);
 
         if errors.is_empty() {
             Ok(Self {
@@ -405,7 +396,7 @@ impl<'a> SqlText<'a> {
 
 /// Makes words such as `user` ordinary names, so that a column can be called `user`. The parser
 /// would read them as function calls without parentheses, but these functions do not exist.
-fn plain_name(mut token: TokenWithSpan) -> TokenWithSpan {
+pub(super) fn plain_name(token: &mut TokenWithSpan) {
     if let Token::Word(word) = &mut token.token
         && matches!(
             word.keyword,
@@ -419,13 +410,12 @@ fn plain_name(mut token: TokenWithSpan) -> TokenWithSpan {
     {
         word.keyword = Keyword::NoKeyword;
     }
-    token
 }
 
 /// Makes `position` and `overlay` ordinary names if their arguments are separated by commas. The
 /// parser would first look for the forms `position(… in …)` and `overlay(… placing …)`, and then
 /// parse the arguments again, so the time would double with each level of nesting.
-fn plain_functions(tokens: &mut [TokenWithSpan]) {
+pub(super) fn plain_functions(tokens: &mut [TokenWithSpan]) {
     // For each open parenthesis: the index of the function, and the word that separates its
     // arguments.
     let mut open: Vec<Option<(usize, Keyword)>> = Vec::new();

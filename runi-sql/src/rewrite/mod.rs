@@ -22,4 +22,5 @@ pub(crate) mod shifted_sums;
 pub(crate) mod small_groups;
 pub(crate) mod truth_tests;
 pub(crate) mod window_filters;
+pub(crate) mod window_keys;
 mod workarounds;

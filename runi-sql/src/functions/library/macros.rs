@@ -95,6 +95,7 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Dates, "make_timestamp(microseconds)", "timestamp '1970-01-01' + to_days($microseconds // 86400000000) + to_microseconds($microseconds % 86400000000)"),
     Macro::new(Dates, "make_timestamptz(year, month, day, hour, minute, seconds, zone = 'UTC')", "at_time_zone(make_timestamp($year, $month, $day, $hour, $minute, $seconds), $zone)"),
     Macro::new(Dates, "age(start)", "age(current_date, $start)").overload(),
+    Macro::new(Dates, "julian(time)", "epoch($time) / 86400 + 2440588"),
     Macro::new(Dates, "days_in_month(time)", "day(last_day($time))"),
     Macro::new(Dates, "time_bucket(width, time, origin)", "date_bin($width, cast($time as timestamp), cast($origin as timestamp))"),
     Macro::new(Dates, "make_interval(years = 0, months = 0, weeks = 0, days = 0, hours = 0, mins = 0, secs = 0)", "to_months($years * 12 + $months) + to_days($weeks * 7 + $days) + to_minutes($hours * 60 + $mins) + to_seconds($secs)"),
@@ -142,6 +143,7 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Lists, "list_unique(list)", "list_count(array_distinct($list))"),
     Macro::new(Lists, "list_reverse_sort(list)", "array_sort($list, 'desc', 'nulls last')"),
     Macro::new(Lists, "list_select(list, indexes)", "list_transform($indexes, lambda $each: $list[$each])"),
+    Macro::new(Lists, "list_string_agg(list)", "case when list_count($list) > 0 then array_to_string($list, ',') end"),
     Macro::new(Lists, "list_bool_and(list)", "array_min($list)"),
     Macro::new(Lists, "list_bool_or(list)", "array_max($list)"),
     Macro::new(Lists, "list_cosine_similarity(a, b)", "1 - cosine_distance($a, $b)"),
@@ -155,6 +157,8 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Aggregates, "count_if(condition)", "sum(cast($condition as integer))"),
     Macro::new(Aggregates, "arg_max(value, key)", "first_value($value order by $key desc) filter (where $value is not null and $key is not null)"),
     Macro::new(Aggregates, "arg_min(value, key)", "first_value($value order by $key) filter (where $value is not null and $key is not null)"),
+    Macro::new(Aggregates, "arg_max_null(value, key)", "first_value($value order by $key desc) filter (where $key is not null)"),
+    Macro::new(Aggregates, "arg_min_null(value, key)", "first_value($value order by $key) filter (where $key is not null)"),
     Macro::new(Aggregates, "mode(value, direction = 'asc')", "list_mode(array_sort(array_agg($value), $direction))"),
     Macro::new(Aggregates, "percentile_disc(value, fraction, direction = 'asc')", "array_sort(array_agg($value), $direction, 'nulls last')[greatest(1, cast(ceil($fraction * count($value)) as bigint))]"),
     Macro::new(Aggregates, "product(x)", "array_product(array_agg(cast($x as double)) filter (where $x is not null))"),
@@ -170,6 +174,7 @@ pub(crate) const MACROS: &[Macro] = &[
 
 /// Each alias, with the function or the macro that it names.
 pub(crate) const ALIASES: &[(&str, &str)] = &[
+    ("approx_quantile", "percentile_disc"),
     ("arbitrary", "first_value"),
     ("argmax", "arg_max"),
     ("argmin", "arg_min"),
@@ -186,6 +191,7 @@ pub(crate) const ALIASES: &[(&str, &str)] = &[
     ("gen_random_uuid", "uuid"),
     ("get_current_timestamp", "now"),
     ("group_concat", "string_agg"),
+    ("grouping_id", "grouping"),
     ("json_build_array", "json_array"),
     ("json_build_object", "json_object"),
     ("json_group_array", "json_agg"),

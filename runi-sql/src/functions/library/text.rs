@@ -164,7 +164,7 @@ fn lists(args: &[ArrayRef], fill: fn(&Search<'_>, &mut StringViewBuilder)) -> Re
     Ok(Arc::new(lists.finish()))
 }
 
-/// The rows of PostgreSQL's `regexp_matches`: the groups of the first match, or of each with the flag `g`.
+/// The groups of the first match, or of each match with the flag `g`, as in PostgreSQL's `regexp_matches`.
 fn match_lists(args: &[ArrayRef]) -> Result<ArrayRef> {
     let [texts, patterns] = required(args)?;
     let (texts, patterns) = (texts.as_string_view(), patterns.as_string_view());

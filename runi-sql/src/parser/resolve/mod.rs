@@ -6,6 +6,7 @@
 
 mod asof;
 mod expressions;
+mod fetch;
 mod pivot;
 mod row_membership;
 mod scope;
@@ -19,8 +20,8 @@ pub(crate) use scope::Relation;
 use super::corrections::written_name;
 use super::template::{Expander, Rewritten, take};
 use datafusion::sql::sqlparser::ast::{
-    Cte, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, LimitClause, ObjectName,
-    ObjectNamePart, OrderByExpr, OrderByKind, Query, Select, SelectFlavor, SelectItem,
+    Cte, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, ObjectName, ObjectNamePart,
+    OrderByExpr, OrderByKind, Query, Select, SelectFlavor, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, SetOperator, SetQuantifier, Spanned, Value,
     WildcardAdditionalOptions, With,
 };
@@ -72,7 +73,6 @@ impl Resolver<'_, '_> {
         if let Some(with) = &mut query.with {
             self.with(with)?;
         }
-        fetch_to_limit(query);
 
         let order = match query.order_by.as_mut().map(|order| &mut order.kind) {
             Some(OrderByKind::Expressions(keys)) => keys.as_mut_slice(),
@@ -92,6 +92,7 @@ impl Resolver<'_, '_> {
             order.kind = OrderByKind::Expressions((1..=columns.len()).map(key).collect());
         }
 
+        self.rewrite_fetch(query)?;
         self.ctes.truncate(outer_ctes);
         Ok(columns)
     }
@@ -299,13 +300,40 @@ impl Resolver<'_, '_> {
                 Expr::Identifier(name) => respell(name, columns.iter()),
                 _ => false,
             };
-            if !is_output {
-                self.expressions(key, names)?;
+            match key {
+                Expr::Identifier(name) if is_output => {
+                    self.reject_ambiguous_key(name, &select.projection, &columns)?
+                }
+                _ => self.expressions(key, names)?,
             }
         }
 
         self.scopes.pop();
         Ok(columns)
+    }
+
+    /// Rejects a sort key that names several output columns with different values.
+    fn reject_ambiguous_key(
+        &self,
+        name: &Ident,
+        items: &[SelectItem],
+        columns: &[String],
+    ) -> Rewritten<()> {
+        let count = columns.iter().filter(|it| **it == name.value).count();
+        let is_input_column = |item: &&SelectItem| matches!(item, SelectItem::UnnamedExpr(Expr::Identifier(it)) if it.value == name.value);
+        if count == 1 || items.iter().filter(is_input_column).count() == count {
+            return Ok(());
+        }
+
+        let message = format!(
+            "`{}` is ambiguous, because several output columns have this name",
+            name.value
+        );
+        self.expander.reject(
+            name.span,
+            message,
+            "give the columns different aliases, or sort by a position",
+        )
     }
 
     /// Replaces the alias of a number by its position. The planner would take the number for one.
@@ -435,27 +463,5 @@ fn single_ident(name: &mut ObjectName) -> Option<&mut Ident> {
     match name.0.as_mut_slice() {
         [ObjectNamePart::Identifier(ident)] => Some(ident),
         _ => None,
-    }
-}
-
-/// Rewrites `fetch first n rows only`. The check rejects its other forms.
-fn fetch_to_limit(query: &mut Query) {
-    let offset = match &query.limit_clause {
-        Some(LimitClause::LimitOffset {
-            limit: None,
-            offset,
-            ..
-        }) => offset.clone(),
-        Some(_) => return,
-        None => None,
-    };
-
-    if let Some(fetch) = query.fetch.take_if(|it| !it.percent && !it.with_ties) {
-        let one = || Expr::value(Value::Number("1".to_owned(), false));
-        query.limit_clause = Some(LimitClause::LimitOffset {
-            limit: Some(fetch.quantity.unwrap_or_else(one)),
-            offset,
-            limit_by: Vec::new(),
-        });
     }
 }
