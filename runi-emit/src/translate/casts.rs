@@ -117,6 +117,15 @@ pub(crate) fn cast(
     Ok(dialect.check_overflow(format!("cast({} as {name})", bare(&converted)), to))
 }
 
+/// Matches at least the dates and timestamps that Runi parses and generated code does not: those with
+/// slashes, a month name, a one-digit hour, `am` or `pm`, or the name of a zone other than UTC. The text
+/// must be in lower case.
+pub(crate) const NON_ISO_TIME: &str = concat!(
+    "^ *([0-9]{4}/ *[0-9]+/ *[0-9]|",
+    "[0-9]{4}-[0-9]+-[0-9]+[ t] *([0-9]:|.*[0-9] *([a-tv-y]|z[a-z]|u[a-su-z]))|",
+    "([0-9]+[ -]*)?(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*[ -]*[0-9])",
+);
+
 const INTEGER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
 
 pub(super) fn try_cast(
@@ -130,7 +139,17 @@ pub(super) fn try_cast(
     } else {
         None
     };
-    parsed.ok_or_else(|| Unsupported::new(format!("`try_cast` from `{from}` to `{to}`")))
+    let parsed =
+        parsed.ok_or_else(|| Unsupported::new(format!("`try_cast` from `{from}` to `{to}`")))?;
+    if !matches!(to, DataType::Date | DataType::Timestamp { .. }) {
+        return Ok(parsed);
+    }
+
+    // The script fails for such a value, because null would be a wrong result.
+    let is_non_iso = matches(dialect, &format!("lower({value})"), NON_ISO_TIME)?;
+    Ok(format!(
+        "runi_sql.parsed({parsed}, case when {is_non_iso} then {value} end)"
+    ))
 }
 
 /// Parses a string as `ty`, yielding null if it is invalid. Returns `None` for unsupported types. A

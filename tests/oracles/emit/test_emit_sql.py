@@ -345,6 +345,13 @@ def test_everyday(runi, tmp_path):
     workspace.write("data/parts/version=2/5.csv", "item,amount\npin,1\n")
     assert "named after a column" in duck.run(duck.emit("glob")).stderr
 
+    # Runi parses these dates, so null would be a wrong result.
+    for text in ("2024/01/05", "05Jan2024", "January 5, 2024", "2024-01-05 4:30:00"):
+        workspace.write("data/values.csv", f'id,text,ratio,price,at\n0,"{text}",0,1,\n')
+        for database in databases:
+            done = database.run(database.emit("casts"))
+            assert done.returncode and "invalid" in done.stderr, (text, done.stderr)
+
 
 @pytest.mark.parametrize("dialect", ["duckdb", "postgres"])
 def test_queries(runi, pytestconfig, tmp_path, dialect):

@@ -82,12 +82,19 @@ impl DataFusionScope<'_> {
                     .map_or(Some("0"), constant)
                     .filter(|places| places.parse::<i32>().is_ok())
                     .ok_or_else(rejected)?;
-                if *ty == DataType::Float64
+                if is_float(ty)
                     && places
                         .parse()
                         .is_ok_and(|it| EXACT_ROUNDING_PLACES.contains(&it))
                 {
-                    return Ok(round_exact(&self.scalar(value)?, places));
+                    let value = self.scalar(value)?;
+                    return match ty {
+                        DataType::Float64 => Ok(round_exact(&value, places)),
+                        _ => typed(
+                            &round_exact(&typed(&value, &DataType::Float64)?, places),
+                            ty,
+                        ),
+                    };
                 }
 
                 let sql = format!(

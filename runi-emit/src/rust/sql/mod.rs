@@ -9,7 +9,7 @@ mod select;
 pub(super) use select::query;
 
 use crate::dialect::second_digits;
-use crate::translate::iso_text;
+use crate::translate::{NON_ISO_TIME, iso_text};
 use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::schema::Schema;
@@ -214,10 +214,14 @@ impl DataFusionScope<'_> {
             return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`")));
         }
 
-        let sql = match to {
-            DataType::Date | DataType::Timestamp { .. } if from.is_textual() => iso_text(&sql, to),
-            _ => sql,
-        };
+        if from.is_textual() && matches!(to, DataType::Date | DataType::Timestamp { .. }) {
+            // The program fails for such a value, because it would get another result than Runi.
+            let failure = typed(&format!("'?' || {sql}"), to)?;
+            let parsed = typed(&iso_text(&sql, to), to)?;
+            return Ok(format!(
+                "(case when regexp_like(lower({sql}), '{NON_ISO_TIME}') then {failure} else {prefix}{parsed} end)"
+            ));
+        }
 
         let converted = format!("{prefix}{}", typed(&sql, to)?);
         if to.is_textual() && matches!(from, DataType::Timestamp { .. } | DataType::Time) {
