@@ -587,59 +587,77 @@ fn sources_are_seeds_files_or_tables() {
     assert_eq!(project.rows("m"), json!([{"total": 170}]));
 }
 
-#[test]
-fn a_snapshot_reports_how_its_history_differs() {
+/// Imports a snapshot of a seed. Returns the cities of its versions after each state of the seed, with
+/// a `*` after the current ones.
+fn snapshot_versions(config: Value, states: &[&str]) -> Vec<String> {
+    let header = "id,city,note,updated_at\n";
+    let versions = "select string_agg(city || if(dbt_valid_to is null, '*', ''), ' ' \
+                    order by id, dbt_valid_from) as v from wh.main.h";
+    let snapshot = json!({"compiled_code": "select * from wh.main.s", "config": config});
+
     let mut project = DbtProject::new();
-    project.node("snapshot", "snapshots/s.sql", json!({
-        "compiled_code": "select 1 as id, 2 as v",
-        "config": {"unique_key": "id", "strategy": "check", "check_cols": ["v"], "hard_deletes": "invalidate"},
-    }));
+    project
+        .seed("s", &format!("{header}0,x,x,2020-01-01 00:00:00\n"))
+        .node("snapshot", "snapshots/h.sql", snapshot)
+        .model("m", versions);
+    project.import(0);
 
-    let report = project.import(0);
-
-    assert!(report.contains("`check_cols` is ignored"), "{report}");
-    assert!(report.contains("`type=previous`"), "{report}");
-    assert!(!report.contains("overwrites its current"), "{report}");
+    let run = |rows: &&str| {
+        let rows = rows.replace('@', "2020-01-0").replace(';', " 00:00:00\n");
+        project.space.write("data/s.csv", format!("{header}{rows}"));
+        project.rows("m")[0]["v"].as_str().unwrap().to_owned()
+    };
+    states.iter().map(run).collect()
 }
 
 #[test]
-fn the_documented_snapshot_ends_a_deleted_row_and_reopens_it() {
-    let page = include_str!("../../../docs/dbt.md");
-    let mut blocks = page.split("```");
-    let scenario = blocks.find(|block| block.contains("Scenario: customer_history"));
-    let fields = "  id int64 @required\n  city string\n  updated_at timestamp @required\n";
+fn a_snapshot_ignores_a_change_without_a_newer_timestamp() {
+    let config = json!({"unique_key": "id", "strategy": "timestamp", "updated_at": "updated_at"});
+    let states = ["1,Rome,a,@1;2,Oslo,a,@1;", "1,Bern,a,@1;", "1,Riga,a,@2;"];
 
-    let space = Space::empty();
-    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
-    space.write(
-        "contracts/all.contract",
-        format!(
-            "Contract: Customer\n  @key(id)\n{fields}\n\
-             Contract: CustomerVersion\n  @key(id, valid_from)\n{fields}  \
-             valid_from timestamp\n  valid_to timestamp\n"
-        ),
-    );
-    space.write(
-        "features/all.dsl",
-        format!(
-            "Feature: All\n{}\nScenario: cities\n  \
-             @do select city from customer_history where valid_to is null order by id\n  \
-             @sink(type=csv, path=\"out/cities.csv\")\n",
-            scenario.unwrap()
-        ),
-    );
+    let versions = snapshot_versions(config, &states);
 
-    for (second, cities) in [
-        ("2,Oslo,2020-01-02T00:00:00\n", "Rome\nOslo\n"),
-        ("", "Rome\n"),
-        ("2,Oslo,2020-01-02T00:00:00\n", "Rome\nOslo\n"),
-        ("2,Bern,2020-01-03T00:00:00\n", "Rome\nBern\n"),
-    ] {
-        let rows = format!("id,city,updated_at\n1,Rome,2020-01-01T00:00:00\n{second}");
-        space.write("customers.csv", rows);
-        space.runi(&["run"]).exits(0);
-        assert_eq!(space.text("out/cities.csv"), format!("city\n{cities}"));
-    }
+    assert_eq!(versions, ["Rome* Oslo*", "Rome* Oslo*", "Rome Riga* Oslo*"]);
+}
+
+#[test]
+fn a_snapshot_compares_only_its_check_cols() {
+    let config =
+        json!({"unique_key": "id || '-' || note", "strategy": "check", "check_cols": ["city"]});
+    let states = ["1,Rome,a,@1;", "1,Rome,a,@2;", "1,Bern,a,@2;"];
+
+    let versions = snapshot_versions(config, &states);
+
+    assert_eq!(versions, ["Rome*", "Rome*", "Rome Bern*"]);
+}
+
+#[test]
+fn a_check_snapshot_keeps_a_change_whose_time_has_not_increased() {
+    let config = json!({"unique_key": "id", "strategy": "check", "check_cols": "all", "updated_at": "updated_at"});
+    let states = ["1,Rome,a,@2;2,Oslo,a,@2;", "1,Bern,a,@2;2,Riga,a,@1;"];
+
+    let versions = snapshot_versions(config, &states);
+
+    assert_eq!(versions, ["Rome* Oslo*", "Rome Bern* Oslo Riga*"]);
+}
+
+#[test]
+fn a_snapshot_ends_a_deleted_row_and_reopens_it() {
+    let config = json!({
+        "unique_key": "id", "strategy": "timestamp", "updated_at": "updated_at", "hard_deletes": "invalidate",
+    });
+    let both = "1,Rome,a,@1;2,Oslo,a,@2;";
+    let states = [both, "1,Rome,a,@1;", both, "1,Rome,a,@1;2,Bern,a,@3;"];
+
+    let versions = snapshot_versions(config, &states);
+
+    let expected = [
+        "Rome* Oslo*",
+        "Rome* Oslo",
+        "Rome* Oslo Oslo*",
+        "Rome* Oslo Oslo Bern*",
+    ];
+    assert_eq!(versions, expected);
 }
 
 #[test]
@@ -709,7 +727,7 @@ fn secrets_and_other_files_stay_where_they_are() {
 }
 
 #[test]
-fn delete_and_insert_replaces_all_rows_of_a_key() {
+fn an_incremental_model_replaces_all_rows_of_a_key() {
     let model = |strategy: &str| {
         json!({"config": {
             "materialized": "incremental", "unique_key": "day", "incremental_strategy": strategy,
@@ -719,11 +737,12 @@ fn delete_and_insert_replaces_all_rows_of_a_key() {
     project
         .seed("s", "day,n\n1,10\n1,11\n2,20\n")
         .model_with("m", "select * from wh.main.s", model("delete+insert"))
-        .model_with("u", "select distinct day from wh.main.s", model("merge"))
-        .model("total", "select sum(n) as n from wh.main.m");
+        .model_with("u", "select * from wh.main.s", model("merge"))
+        .model("total", "select sum(n) as n from wh.main.m")
+        .model("merged", "select sum(n) as n from wh.main.u");
     project.import(0);
     assert_eq!(project.rows("total"), json!([{"n": 41}]));
-    assert!(project.space.text("features/u.dsl").contains("mode=merge"));
+    assert_eq!(project.rows("merged"), json!([{"n": 41}]));
 
     project.space.write("data/s.csv", "day,n\n1,1\n");
 
@@ -768,8 +787,28 @@ fn duckdb_idioms_keep_their_meaning() {
             json!(33),
         ),
         (
-            "with c as (from wh.main.s) select count(*) as v from c",
+            "with c as materialized (from wh.main.s) select count(*) as v from c",
             json!(3),
+        ),
+        (
+            "select last_value(k ignore nulls) over (order by id) as v from wh.main.s order by id desc limit 1",
+            json!("bb"),
+        ),
+        (
+            "select sum(b.id / 2) as v from wh.main.s a asof left join wh.main.s b on a.id > b.id",
+            json!(1.5),
+        ),
+        (
+            "select sum(id ** 2 between symmetric 9 and 2) filter ([id, 1] @> [1]) as v from wh.main.s",
+            json!(2),
+        ),
+        (
+            "select cast(cast(cast(89.1 as real) as decimal(9, 6)) as text) as v",
+            json!("89.099998"),
+        ),
+        (
+            "select hour(cast(t as timestamp) + interval (1.9) hour) as v from (select '2026-01-05 4:30:00' as t)",
+            json!(5),
         ),
     ] {
         let mut project = DbtProject::new();
@@ -778,6 +817,19 @@ fn duckdb_idioms_keep_their_meaning() {
 
         assert_eq!(project.rows("m"), json!([{"v": expected}]), "{sql}");
     }
+}
+
+#[test]
+fn a_seed_accepts_the_timestamps_that_a_cast_does() {
+    let mut project = DbtProject::new();
+    project
+        .seed("s", "t\n2026-01-05 4:30:42\n")
+        .table("seed.p.s", &[("t", "TIMESTAMP")])
+        .model("m", "select hour(t) as v from wh.main.s");
+
+    project.import(0);
+
+    assert_eq!(project.rows("m"), json!([{"v": 4}]));
 }
 
 #[test]

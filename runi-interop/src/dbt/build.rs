@@ -6,7 +6,8 @@ use super::project::{DbtProject, DbtResource, plain};
 use super::report::{
     DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
 };
-use super::sql::{ParsedQuery, Relation, TranslatedQuery, TranslationNote};
+use super::snapshots::Snapshot;
+use super::sql::{ParsedQuery, Relation, TranslatedQuery, TranslationNote, concatenated_columns};
 use super::{DbtDialect, PROJECT_FILE};
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
@@ -67,8 +68,7 @@ pub(super) struct BuiltResource {
     pub(super) never_null: BTreeSet<String>,
     /// The contents of the CSV file that the scenario reads from `data/`.
     pub(super) csv: Option<String>,
-    /// For a snapshot, the SQL expression for `valid_from`.
-    pub(super) valid_from: Option<String>,
+    pub(super) snapshot: Option<Snapshot>,
     /// The fields that queries read under another name, with that name.
     pub(super) renames: BTreeMap<String, String>,
     /// The columns that readers compute after the renames, each with its SQL.
@@ -116,7 +116,7 @@ impl BuiltResource {
                 .map(|column| column.name.clone())
                 .collect(),
             csv: None,
-            valid_from: None,
+            snapshot: None,
             renames: BTreeMap::new(),
             computed: Vec::new(),
             rules: Vec::new(),
@@ -224,7 +224,7 @@ impl<'p> ResourceBuilder<'p> {
         self.depth += 1;
         let translated = match self.compiler_errors.get(&index) {
             Some(reason) => Err(ImportRejection::new(&resource.location, reason)),
-            None => self.resource(resource),
+            None => self.resource(index, resource),
         };
         self.depth -= 1;
         self.states.insert(index, BuildState::Done);
@@ -275,7 +275,11 @@ impl<'p> ResourceBuilder<'p> {
         );
     }
 
-    fn resource(&mut self, resource: &DbtResource) -> Result<BuiltResource, ImportRejection> {
+    fn resource(
+        &mut self,
+        index: usize,
+        resource: &DbtResource,
+    ) -> Result<BuiltResource, ImportRejection> {
         let mut built = match resource.kind {
             DbtResourceKind::Seed => self.seed(resource)?,
             DbtResourceKind::Source => self.source(resource)?,
@@ -283,7 +287,7 @@ impl<'p> ResourceBuilder<'p> {
             _ => self.query(resource, &self.project.full_query(resource)?)?,
         };
         match resource.kind {
-            DbtResourceKind::Model => self.materialize(resource, &mut built)?,
+            DbtResourceKind::Model => self.materialize(index, resource, &mut built)?,
             DbtResourceKind::Snapshot => self.snapshot(resource, &mut built)?,
             _ => {}
         }
@@ -448,6 +452,7 @@ impl<'p> ResourceBuilder<'p> {
 
     fn materialize(
         &mut self,
+        index: usize,
         resource: &DbtResource,
         built: &mut BuiltResource,
     ) -> Result<(), ImportRejection> {
@@ -488,7 +493,11 @@ impl<'p> ResourceBuilder<'p> {
                 let strategy = node.text_setting("incremental_strategy").unwrap_or(default);
                 let upserts = matches!(strategy, "merge" | "delete+insert");
                 let reason = match unique_key(resource, built)?.filter(|_| upserts) {
-                    Some(columns) if strategy == "delete+insert" => {
+                    // The first run of dbt stores duplicates of a key, which an upsert cannot.
+                    Some(columns)
+                        if strategy != "merge"
+                            || !self.is_tested_unique(index, built, &columns) =>
+                    {
                         require(built, &columns);
                         (built.mode, built.replaced_by) = (Some("replace"), columns);
                         "each run computes all rows and replaces the stored ones with the same \
@@ -513,92 +522,6 @@ impl<'p> ResourceBuilder<'p> {
                 self.report_change(resource, &location, &reason);
             }
         }
-        Ok(())
-    }
-
-    fn snapshot(
-        &mut self,
-        resource: &DbtResource,
-        built: &mut BuiltResource,
-    ) -> Result<(), ImportRejection> {
-        let node = &resource.node;
-        let reject = |reason: &str| ImportRejection::new(&resource.location, reason);
-        let mut columns =
-            unique_key(resource, built)?.ok_or_else(|| reject("`unique_key` is missing"))?;
-        let Some(strategy @ ("timestamp" | "check")) = node.text_setting("strategy") else {
-            return Err(reject(
-                "only the strategies `timestamp` and `check` can be imported",
-            ));
-        };
-
-        if node.setting("dbt_valid_to_current").is_some() {
-            return Err(reject(
-                "with `dbt_valid_to_current`, its readers do not expect a null `dbt_valid_to`; remove \
-                 that setting",
-            ));
-        }
-
-        let local = DataType::Timestamp {
-            unit: runi_model::types::TimeUnit::Microsecond,
-            zone: None,
-        };
-        let updated_at = node.text_setting("updated_at");
-        let has_updated_at = updated_at.is_some();
-        let (start, ty) = match updated_at {
-            None if strategy == "check" => ("cast(now() as timestamp)".to_owned(), local),
-            name => {
-                let field = name.and_then(|name| built.contract.field(&built.column(name)?));
-                let field =
-                    field.ok_or_else(|| reject("`updated_at` is not the name of a column"))?;
-                match &field.ty {
-                    DataType::Timestamp { .. } => (readable_name(&field.name), field.ty.clone()),
-                    _ => (
-                        format!("cast({} as timestamp)", readable_name(&field.name)),
-                        local,
-                    ),
-                }
-            }
-        };
-
-        let location = resource.line_containing("strategy");
-        let check_cols = node.setting("check_cols");
-        if strategy == "check" && check_cols.is_none_or(|setting| setting != "all") {
-            let reason = "`check_cols` is ignored, so all columns are compared";
-            self.report_change(resource, &location, reason);
-        }
-        if has_updated_at {
-            let reason = "a row that changes without a new `updated_at` overwrites its current \
-                 version, whose values are lost";
-            self.report_change(resource, &location, reason);
-        }
-        for key in ["hard_deletes", "invalidate_hard_deletes"] {
-            if node
-                .setting(key)
-                .is_some_and(|setting| setting != "ignore" && setting != false)
-            {
-                self.report_change(
-                    resource,
-                    &resource.line_containing(key),
-                    "a row that is gone stays valid; to end it with `type=previous`, and reopen it \
-                     if it returns, see `runi docs dbt.md#hard-deletes-in-snapshots`",
-                );
-            }
-        }
-
-        let reason = "its history starts empty; it stores `valid_from` and `valid_to`, from which \
-             its readers compute the columns of dbt";
-        self.report_change(resource, &resource.location, reason);
-        built
-            .contract
-            .fields
-            .extend(["valid_from", "valid_to"].map(|name| Field::new(name, ty.clone())));
-        for name in ["valid_from", "valid_to"] {
-            built.renames.insert(name.to_owned(), format!("dbt_{name}"));
-        }
-        built.computed = snapshot_columns(&columns, ty);
-        built.valid_from = Some(start);
-        columns.push("valid_from".to_owned());
-        make_incremental(built, "history", columns);
         Ok(())
     }
 
@@ -646,46 +569,33 @@ impl<'p> ResourceBuilder<'p> {
     }
 }
 
-/// The metadata that dbt derives from the key and the start of a version.
-fn snapshot_columns(key: &[String], time: DataType) -> Vec<(Column, String)> {
-    let names = key.iter().map(|name| readable_name(name));
-    let parts: Vec<String> = names
-        .chain(["dbt_valid_from".to_owned()])
-        .map(|name| format!("cast({name} as string)"))
-        .collect();
-
-    let column = |name: &str, ty| Column {
-        name: name.to_owned(),
-        ty,
-        nullable: true,
-    };
-    vec![
-        (
-            column("dbt_scd_id", DataType::String),
-            format!("md5({})", parts.join(" || '|' || ")),
-        ),
-        (column("dbt_updated_at", time), "dbt_valid_from".to_owned()),
-    ]
-}
-
-/// The columns of `unique_key`. As in dbt, an empty value means that there is no key.
-fn unique_key(
+/// The columns of `unique_key`. As in dbt, an empty value means that there is no key. A concatenation
+/// of columns identifies the same rows as these columns.
+pub(super) fn unique_key(
     resource: &DbtResource,
     built: &BuiltResource,
 ) -> Result<Option<Vec<String>>, ImportRejection> {
-    let names: Vec<String> = match resource.node.setting("unique_key") {
-        Some(Value::String(name)) if !name.is_empty() => vec![name.clone()],
-        Some(Value::Array(names)) if !names.is_empty() => names.iter().map(plain).collect(),
+    let keys: Vec<String> = match resource.node.setting("unique_key") {
+        Some(Value::String(key)) if !key.is_empty() => vec![key.clone()],
+        Some(Value::Array(keys)) if !keys.is_empty() => keys.iter().map(plain).collect(),
         _ => return Ok(None),
     };
 
-    let column = |name: &String| {
-        built.column(name).ok_or_else(|| {
-            let reason = format!("the key `{name}` is not a column");
+    let mut columns = Vec::new();
+    for key in keys {
+        let parts = || {
+            concatenated_columns(&key)?
+                .iter()
+                .map(|name| built.column(name))
+                .collect()
+        };
+        let found: Option<Vec<String>> = built.column(&key).map(|name| vec![name]).or_else(parts);
+        columns.extend(found.ok_or_else(|| {
+            let reason = format!("the key `{key}` is not a column; select it with an alias");
             ImportRejection::new(&resource.line_containing("unique_key"), reason)
-        })
-    };
-    names.iter().map(column).collect::<Result<_, _>>().map(Some)
+        })?);
+    }
+    Ok(Some(columns))
 }
 
 fn require(built: &mut BuiltResource, columns: &[String]) {
@@ -697,7 +607,11 @@ fn require(built: &mut BuiltResource, columns: &[String]) {
 }
 
 /// Gives the output a key, and a mode that keeps earlier rows.
-fn make_incremental(built: &mut BuiltResource, mode: &'static str, columns: Vec<String>) {
+pub(super) fn make_incremental(
+    built: &mut BuiltResource,
+    mode: &'static str,
+    columns: Vec<String>,
+) {
     // The `key=` of a sink cannot quote a name.
     built.has_contract |= columns.iter().any(|name| readable_name(name) != *name);
 

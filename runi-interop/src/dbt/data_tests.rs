@@ -228,6 +228,22 @@ impl ResourceBuilder<'_> {
         Ok(built)
     }
 
+    /// Whether a `unique` test fails if the model has duplicates in these columns.
+    pub(super) fn is_tested_unique(
+        &self,
+        index: usize,
+        built: &BuiltResource,
+        columns: &[String],
+    ) -> bool {
+        self.tests.get(&index).into_iter().flatten().any(|test| {
+            test.name == "dbt.unique"
+                && test.on_fail.is_none()
+                && built
+                    .column(test.column)
+                    .is_some_and(|it| columns.contains(&it))
+        })
+    }
+
     fn accept_rule(&mut self, test: &GenericTest<'_>, tested: &mut BuiltResource) {
         tested.rules.push(test.index);
         tested.has_contract = true;
@@ -249,7 +265,7 @@ impl ResourceBuilder<'_> {
 
         // A contract checks the rows of one run, and a test all versions of a snapshot. The contract
         // of an external table is only checked if a scenario reads it.
-        if built.valid_from.is_some() || built.location.is_some() {
+        if built.snapshot.is_some() || built.location.is_some() {
             return;
         }
 

@@ -24,6 +24,7 @@ mod manifest;
 mod project;
 mod report;
 mod scenario;
+mod snapshots;
 mod sql;
 mod tables;
 mod warehouse;

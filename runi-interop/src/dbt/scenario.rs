@@ -3,6 +3,7 @@
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{DbtResource, ONE_ROW};
 use super::report::DbtResourceKind;
+use super::snapshots::IS_DELETED;
 use crate::text::one_line;
 use runi_lang::syntax::write;
 use runi_model::sql::{readable_name, table_names};
@@ -57,6 +58,12 @@ impl ResourceBuilder<'_> {
             "# Imported from {file}\nFeature: {id}\n\nScenario: {id}"
         )];
         lines.extend(sources(id, built, &inputs));
+        if built.snapshot.is_some() {
+            let contract = &built.contract.name;
+            lines.push(format!(
+                "  @source(type=previous, sink={id}, contract={contract}) as {id}_versions"
+            ));
+        }
         lines.extend(steps(resource, built, &inputs));
         lines.extend(checks(resource, built));
         lines.push(sink(built));
@@ -82,7 +89,8 @@ fn sources(id: &str, built: &BuiltResource, inputs: &[ScenarioInput<'_>]) -> Vec
     let tables = table_names(built.sql.as_deref().unwrap_or_default());
     let tables: BTreeSet<&str> = tables.iter().map(|(name, _)| name.as_str()).collect();
     let views: BTreeSet<&str> = inputs.iter().map(|input| input.view).collect();
-    if tables == views && inputs.iter().all(ScenarioInput::is_plain_reference) {
+    let are_implied = tables == views && inputs.iter().all(ScenarioInput::is_plain_reference);
+    if are_implied && built.snapshot.is_none() {
         return Vec::new();
     }
     inputs.iter().map(ScenarioInput::source).collect()
@@ -116,7 +124,7 @@ fn steps(
         lines.extend(computed.map(|(column, sql)| format!("    @do {} = {sql}", column.name)));
     }
 
-    let has_other_steps = !lines.is_empty() || built.valid_from.is_some();
+    let has_other_steps = !lines.is_empty() || built.snapshot.is_some();
     if resource.kind == DbtResourceKind::Test {
         lines.push("  @step(name=Failures)".to_owned());
     } else if has_other_steps {
@@ -124,10 +132,9 @@ fn steps(
     }
     lines.push(action(sql));
 
-    if let Some(start) = &built.valid_from {
-        lines.push(format!(
-            "  @step(name={name}Version)\n    @do valid_from = {start}"
-        ));
+    if let Some(snapshot) = &built.snapshot {
+        lines.push(format!("  @step(name={name}Changes)"));
+        lines.push(action(&snapshot.changes(name, &format!("{id}_versions"))));
     }
     lines
 }
@@ -146,7 +153,7 @@ fn checks(resource: &DbtResource, built: &BuiltResource) -> Vec<String> {
 
     // The compiler requires proof that each required column is non-null.
     let is_proven = |name: &String| {
-        built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name)
+        built.sql.is_none() || built.snapshot.is_none() && built.never_null.contains(name)
     };
     let mut checks: Vec<String> = built
         .contract
@@ -175,7 +182,12 @@ fn sink(built: &BuiltResource) -> String {
         arguments.extend(columns.map(|columns| format!("by={columns}")));
     }
     // In dbt, a row that the query of a snapshot filters out stays valid.
-    if built.valid_from.is_some() {
+    if let Some(snapshot) = &built.snapshot {
+        arguments.extend(
+            snapshot
+                .ends_deleted_rows
+                .then(|| format!("delete=\"{IS_DELETED}\"")),
+        );
         arguments.push("retract=false".to_owned());
     }
 

@@ -19,6 +19,7 @@ use runi_lang::syntax::write;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::{DataType, TimeUnit};
+use runi_sql::to_iso_timestamp;
 use std::path::Path;
 
 const MAX_CSV_BYTES: usize = 128 * 1024 * 1024;
@@ -127,8 +128,12 @@ fn stored_cells(cells: &[&str], ty: &DataType) -> Result<Vec<String>, usize> {
         .iter()
         .map(|cell| match ty {
             _ if is_null(cell) => None,
-            DataType::Int64 => Some(strip_zero_fraction(cell.trim())),
-            _ => Some(cell.trim()),
+            DataType::Int64 => Some(strip_zero_fraction(cell.trim()).to_owned()),
+            DataType::Date | DataType::Timestamp { .. } => {
+                let has_zone = matches!(ty, DataType::Timestamp { zone: Some(_), .. });
+                to_iso_timestamp(cell, has_zone).or_else(|| Some(cell.trim().to_owned()))
+            }
+            _ => Some(cell.trim().to_owned()),
         })
         .collect();
     let is_converted = ty.is_numeric()

@@ -140,7 +140,7 @@ fn print_differences(diff: &DataDiff, shell: &Shell) {
         shell.note(
             "dbt's values come first. Runi computes a first load, so incremental models and snapshots \
              lack the rows of dbt's earlier runs. Two runs of dbt also differ where SQL uses the \
-             current time, or an order with ties",
+             current time, the times of a `check` snapshot, or an order with ties",
         );
     }
 }

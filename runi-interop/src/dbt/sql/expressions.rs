@@ -8,9 +8,10 @@ use crate::dbt::DbtDialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
+use runi_sql::grammar::BETWEEN_SYMMETRIC;
 use sqlparser::ast::{
-    BinaryOperator, CastKind, Expr, OrderByExpr, OrderByOptions, Query, Value, ValueWithSpan,
-    VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, CastKind, Expr, Interval, OrderByExpr, OrderByOptions, Query,
+    Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -79,6 +80,18 @@ pub(super) fn text_of(expr: &Expr) -> Option<&str> {
             ..
         }) => Some(text),
         _ => None,
+    }
+}
+
+fn compares_rows(expr: &Expr) -> bool {
+    match expr {
+        Expr::BinaryOp { left: row, .. }
+        | Expr::InList {
+            expr: row,
+            negated: true,
+            ..
+        } => matches!(**row, Expr::Tuple(_)),
+        _ => false,
     }
 }
 
@@ -152,6 +165,18 @@ impl VisitorMut for ExpressionRewriter<'_, '_> {
 
     fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<TranslationNote> {
         self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    /// Protects the names of fields, which would be mistaken for aliases.
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<TranslationNote> {
+        if let (0, Expr::CompoundFieldAccess { access_chain, .. }) = (self.depth, expr) {
+            for access in access_chain {
+                if let AccessExpr::Dot(field @ Expr::Identifier(_)) = access {
+                    *field = raw(field.to_string());
+                }
+            }
+        }
         ControlFlow::Continue(())
     }
 
@@ -241,6 +266,13 @@ impl ExpressionRewriter<'_, '_> {
 
     /// The SQL that replaces an expression whose parts are translated.
     fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, TranslationNote> {
+        if self.dialect == DbtDialect::DuckDb && compares_rows(expr) {
+            self.remark(
+                "(",
+                "a comparison of rows with a null is null, whereas DuckDB compares nulls as values",
+            );
+        }
+
         match expr {
             Expr::Identifier(name) => return Ok(self.lateral_alias(&name.value)),
             Expr::CompoundIdentifier(parts) => self.translator.unqualify(parts),
@@ -282,11 +314,7 @@ impl ExpressionRewriter<'_, '_> {
             Expr::Extract { field, expr, .. } => {
                 return self.extract(&field.to_string(), expr).map(Some);
             }
-            Expr::Interval(interval) => {
-                if let (Some(unit), None) = (&interval.leading_field, &interval.last_field) {
-                    return super::dates::interval(&interval.value, &unit.to_string()).map(Some);
-                }
-            }
+            Expr::Interval(interval) => return self.interval(interval),
             Expr::Like {
                 pattern,
                 escape_char,
@@ -336,6 +364,23 @@ impl ExpressionRewriter<'_, '_> {
         }
 
         Ok(None)
+    }
+
+    /// Rewrites `interval (n) day`.
+    fn interval(&mut self, interval: &Interval) -> Result<Option<String>, TranslationNote> {
+        let (Some(unit), None) = (&interval.leading_field, &interval.last_field) else {
+            return Ok(None);
+        };
+        let (mut amount, unit) = ((*interval.value).clone(), unit.to_string());
+
+        // DuckDB keeps a fraction only of seconds.
+        if self.dialect == DbtDialect::DuckDb && !unit.contains("SECOND") {
+            let ty = self.type_of(&amount);
+            if ty.is_numeric() && !ty.is_integer() {
+                amount = raw(format!("trunc({})", bare(&amount)));
+            }
+        }
+        super::dates::interval(&amount, &unit).map(Some)
     }
 
     /// Adds an explicit cast to an operand of a string concatenation, if Runi would format the
@@ -418,7 +463,20 @@ impl ExpressionRewriter<'_, '_> {
                 let suffix = if *op == Op::HashArrow { "" } else { "_text" };
                 return Some(format!("json_extract_path{suffix}({left}, {keys})"));
             }
-            Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
+            Op::Custom(name) if name == BETWEEN_SYMMETRIC => {
+                let Expr::Tuple(bounds) = right else {
+                    return None;
+                };
+                let bounds: Vec<String> = bounds.iter().map(operand).collect();
+                return Some(format!(
+                    "({} {name} {})",
+                    operand(left),
+                    bounds.join(" and ")
+                ));
+            }
+            Op::BitwiseXor if self.dialect.shares_functions() => {
+                return Some(format!("power(cast({left} as float64), {right})"));
+            }
             other => self.note_unverified(&other.to_string()),
         }
 
@@ -542,10 +600,11 @@ impl ExpressionRewriter<'_, '_> {
         };
 
         if is_try_cast
+            && self.dialect != DbtDialect::DuckDb
             && matches!(to, DataType::Date | DataType::Timestamp { .. })
             && self.type_of(expr) == DataType::String
         {
-            let reason = "only ISO 8601 is parsed, so a date such as `2024/01/05` becomes null";
+            let reason = "a date in an ambiguous format, such as `1/5/2024`, becomes null";
             self.remark(&name, reason);
         }
         if matches!(to, DataType::Timestamp { .. }) && name.contains('(') {
@@ -575,7 +634,11 @@ impl ExpressionRewriter<'_, '_> {
             DataType::String => match self.type_of(expr) {
                 DataType::Timestamp { zone: None, .. }
                     if matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres) => {}
-                from @ (DataType::Timestamp { .. } | DataType::Float32 | DataType::Float64) => {
+                DataType::Interval if self.dialect == DbtDialect::Postgres => {}
+                from @ (DataType::Timestamp { .. }
+                | DataType::Interval
+                | DataType::Float32
+                | DataType::Float64) => {
                     self.remark(
                         &name,
                         format!(
@@ -589,24 +652,17 @@ impl ExpressionRewriter<'_, '_> {
                 }
                 _ => {}
             },
+            // DuckDB converts the binary value, and Runi its shortest text.
+            DataType::Decimal { .. }
+                if self.dialect == DbtDialect::DuckDb
+                    && self.type_of(expr) == DataType::Float32 =>
+            {
+                value = format!("cast({value} as float64)");
+            }
             DataType::Decimal { .. }
                 if self.dialect == DbtDialect::Postgres && !name.contains('(') =>
             {
                 self.remark(&name, "`numeric` without digits becomes `decimal(38, 9)`");
-            }
-            DataType::Timestamp { zone: None, .. } if self.dialect != DbtDialect::BigQuery => {
-                let has_offset = |text: &str| {
-                    text.split_once(':')
-                        .is_some_and(|(_, time)| time.contains(['+', '-']))
-                };
-                if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset)
-                {
-                    self.remark(
-                        &name,
-                        "the cast converts a string with an offset such as \
-                         `+02:00` to UTC; the warehouse ignores the offset",
-                    );
-                }
             }
             DataType::Timestamp { zone: Some(_), .. } => {
                 return Ok(format!("{cast}({value} as timestamptz)"));

@@ -148,6 +148,11 @@ impl ExpressionRewriter<'_, '_> {
                 self.remark(name, reason);
                 *arg = raw(format!("cast({arg} as float64)"));
             }
+            "sum"
+                if self.dialect == DbtDialect::DuckDb && self.type_of(arg) == DataType::Boolean =>
+            {
+                *arg = raw(format!("cast({arg} as int64)"));
+            }
             "avg" | "median" => {
                 let ty = self.type_of(arg);
                 let is_exact = matches!(ty, DataType::Decimal { .. });
@@ -185,6 +190,9 @@ impl ExpressionRewriter<'_, '_> {
             }
             ("sha256", [value]) if self.dialect == DbtDialect::DuckDb => {
                 format!("encode(sha256({value}), 'hex')")
+            }
+            ("contains", [list, item]) if matches!(self.type_of(list), DataType::List(_)) => {
+                format!("list_contains({list}, {item})")
             }
             ("zeroifnull", [value]) => format!("coalesce({value}, 0)"),
             ("nullifzero", [value]) => format!("nullif({value}, 0)"),

@@ -12,6 +12,9 @@ use sqlparser::parser::ParserError;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Whitespace};
 use std::collections::BTreeMap;
 
+/// The only operator that begins with `@`. At the start of a line, it would be a tag.
+const CONTAINS: &str = "@>";
+
 /// The tokens after which an expression begins.
 const OPENERS: [&str; 13] = [
     ",", "(", "select", "distinct", "where", "on", "by", "having", "and", "or", "when", "then",
@@ -157,6 +160,7 @@ pub(super) fn arrange(
     // In a feature, these would begin a tag, a comment or a parameter.
     if let Some(odd) = new
         .iter()
+        .filter(|text| *text != CONTAINS)
         .find(|text| text.starts_with(['@', '#', '$']) || text.contains(char::is_control))
     {
         return Err(TranslationNote::new(
@@ -201,8 +205,12 @@ pub(super) fn arrange(
 
     let mut sql = String::new();
     for (at, space) in spaces.iter().enumerate() {
-        sql += breaks.get(&at).unwrap_or(space);
-        sql += new.get(at).map_or("", String::as_str);
+        let token = new.get(at).map_or("", String::as_str);
+        sql += breaks
+            .get(&at)
+            .filter(|_| token != CONTAINS)
+            .unwrap_or(space);
+        sql += token;
     }
 
     let lines: Vec<&str> = sql

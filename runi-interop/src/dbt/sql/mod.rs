@@ -17,16 +17,18 @@ pub(super) use types::stored_type;
 use super::DbtDialect;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
-use runi_sql::DataFusionEngine;
-use sqlparser::ast::{ObjectName, Query, Statement, visit_relations};
-use sqlparser::dialect::{BigQueryDialect, DuckDbDialect, PostgreSqlDialect, SnowflakeDialect};
+use runi_sql::{DataFusionEngine, grammar};
+use sqlparser::ast::{BinaryOperator, Expr, ObjectName, Query, Statement, visit_relations};
+use sqlparser::dialect::{BigQueryDialect, SnowflakeDialect};
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::TokenWithSpan;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 /// The maximum size of a query, in bytes.
 const MAX_BYTES: usize = 256 * 1024;
+/// The maximum size of a `unique_key`, which limits the depth of its expression.
+const MAX_KEY_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TranslationNote {
@@ -78,9 +80,9 @@ impl ParsedQuery {
             return Err(too_large());
         }
 
-        let grammar: &dyn sqlparser::dialect::Dialect = match dialect {
-            DbtDialect::DuckDb => &DuckDbDialect {},
-            DbtDialect::Postgres => &PostgreSqlDialect {},
+        // Runi's own grammar has more of DuckDB and PostgreSQL than sqlparser's dialects for them.
+        let syntax: &dyn sqlparser::dialect::Dialect = match dialect {
+            DbtDialect::DuckDb | DbtDialect::Postgres => &grammar::dialect(),
             DbtDialect::Snowflake => &SnowflakeDialect {},
             DbtDialect::BigQuery => &BigQueryDialect {},
         };
@@ -98,16 +100,17 @@ impl ParsedQuery {
                 .trim();
             TranslationNote::new(
                 near,
-                format!(
-                    "the query cannot be parsed as {} SQL: {message}",
-                    dialect.name()
-                ),
+                format!("Runi cannot parse this {} SQL: {message}", dialect.name()),
             )
         };
 
-        let tokens = layout::tokens(sql, grammar, dialect).map_err(invalid)?;
-        let mut statements = Parser::new(grammar)
-            .with_tokens_with_locations(tokens.clone())
+        let tokens = layout::tokens(sql, syntax, dialect).map_err(invalid)?;
+        let mut prepared = tokens.clone();
+        if dialect.shares_functions() {
+            grammar::prepare_tokens(&mut prepared);
+        }
+        let mut statements = Parser::new(syntax)
+            .with_tokens_with_locations(prepared)
             .parse_statements()
             .map_err(invalid)?;
         let (Some(Statement::Query(query)), None) = (statements.pop(), statements.pop()) else {
@@ -138,7 +141,10 @@ impl ParsedQuery {
     ) -> Result<TranslatedQuery, TranslationNote> {
         let mut translator = queries::QueryTranslator::new(self.dialect, relations, &self.query)?;
         translator.query(&mut self.query)?;
-        let sql = layout::arrange(&self.tokens, &self.query.to_string())?;
+        let sql = layout::arrange(
+            &self.tokens,
+            &grammar::restore_asof_joins(&self.query.to_string()),
+        )?;
 
         let schema = columns(&sql, &translator.views()).map_err(|error| {
             let near = match &error.kind {
@@ -184,7 +190,7 @@ fn too_large() -> TranslationNote {
 
 fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError>> {
     let typed = DataFusionEngine::shared()
-        .query(sql, views, &Vec::new())
+        .query(&grammar::restore_asof_joins(sql), views, &Vec::new())
         .map_err(|errors| {
             let unknown = || SqlError {
                 kind: SqlErrorKind::Other,
@@ -202,4 +208,47 @@ fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError
     Ok(Schema {
         columns: columns.collect(),
     })
+}
+
+/// The columns in an expression such as `a || '-' || b`, `concat(a, '-', b)` or `a, b`. `None` for
+/// other expressions.
+pub(super) fn concatenated_columns(sql: &str) -> Option<Vec<String>> {
+    fn collect(expr: &Expr, columns: &mut Vec<String>) -> Option<()> {
+        match expr {
+            Expr::Identifier(name) => columns.push(name.value.clone()),
+            Expr::Value(_) => {}
+            Expr::Nested(inner) => collect(inner, columns)?,
+            Expr::Cast {
+                expr, data_type, ..
+            } if stored_type(&data_type.to_string(), DbtDialect::DuckDb)?.is_textual() => {
+                collect(expr, columns)?;
+            }
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::StringConcat,
+                right,
+            } => {
+                collect(left, columns)?;
+                collect(right, columns)?;
+            }
+            Expr::Function(call) if call.name.to_string().to_lowercase().starts_with("concat") => {
+                let arguments = call.args.to_string();
+                let list = arguments.strip_prefix('(')?.strip_suffix(')')?;
+                columns.extend(concatenated_columns(list)?);
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    let sql = Some(sql).filter(|sql| sql.len() <= MAX_KEY_BYTES)?;
+    let dialect = grammar::dialect();
+    let mut parser = Parser::new(&dialect).try_with_sql(sql).ok()?;
+    let parts = parser.parse_comma_separated(Parser::parse_expr).ok()?;
+
+    let mut columns = Vec::new();
+    parts
+        .iter()
+        .try_for_each(|part| collect(part, &mut columns))?;
+    (parser.peek_token().token == Token::EOF && !columns.is_empty()).then_some(columns)
 }
