@@ -45,7 +45,8 @@ def test_the_openapi_document_is_valid(credentials):
         for operation in path.values()
         if any(one["name"] == "idempotency-key" for one in operation["parameters"])
     }
-    assert idempotent == {"Apply", "StartJob", "StartRuns"}
+    secrets = {"RemoveSecret", "RestoreSecret", "RotateSecret", "SetSecret"}
+    assert idempotent == {"Apply", "RotateKeys", "StartJob", "StartRuns"} | secrets
 
 
 def test_responses_match_the_openapi_document(credentials, seed, tmp_path):
