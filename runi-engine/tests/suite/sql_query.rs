@@ -405,9 +405,12 @@ fn a_subquery_that_selects_a_column_of_the_outer_query_is_explained() {
 fn clauses_that_datafusion_ignores_are_rejected() {
     for (sql, clause) in [
         ("select id from trades tablesample (10)", "tablesample"),
-        ("select id from trades for update", "for"),
+        ("select id from trades for update", "for update"),
         ("select top 5 id from trades", "top"),
-        ("select id from (select id from trades for update) t", "for"),
+        (
+            "select id from (select id from trades for update) t",
+            "for update",
+        ),
     ] {
         let found = errors(sql);
         assert_eq!(
