@@ -5,7 +5,7 @@ use crate::encode::output::CompressedOutput;
 use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput, columns};
 use crate::ipc::write::ArrowEncoder;
 use crate::json::write::JsonEncoder;
-use crate::parquet::ParquetEncoder;
+use crate::parquet::{ColumnMapping, ParquetEncoder};
 use crate::pgcopy::write::RowEncoder;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{FieldRef, SchemaRef};
@@ -121,6 +121,7 @@ pub struct FileEncoding {
     metadata: Vec<(String, String)>,
     pub key: Option<FileKey>,
     omits_preamble: bool,
+    mapping: ColumnMapping,
 }
 
 impl FileEncoding {
@@ -130,6 +131,7 @@ impl FileEncoding {
             metadata: spec.metadata.clone(),
             key: spec.key.clone(),
             omits_preamble: false,
+            mapping: ColumnMapping::default(),
         }
     }
 
@@ -140,6 +142,7 @@ impl FileEncoding {
             metadata: Vec::new(),
             key: None,
             omits_preamble: false,
+            mapping: ColumnMapping::default(),
         }
     }
 
@@ -151,6 +154,12 @@ impl FileEncoding {
             omits_preamble: true,
             ..self
         }
+    }
+
+    /// The encoding of the data files of a table, which must be Parquet.
+    #[must_use]
+    pub fn with_mapping(self, mapping: ColumnMapping) -> Self {
+        Self { mapping, ..self }
     }
 
     /// Maps a schema to the types that the format stores.
@@ -197,9 +206,15 @@ impl FileEncoding {
             StorageFormat::Json { compression } => {
                 Box::new(JsonEncoder::new(compressed(output, *compression)?, fields))
             }
-            StorageFormat::Parquet { .. } | StorageFormat::Database { .. } => Box::new(
-                ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?,
-            ),
+            StorageFormat::Parquet { .. } | StorageFormat::Database { .. } => {
+                Box::new(ParquetEncoder::new(
+                    output,
+                    fields,
+                    &self.metadata,
+                    self.key.as_ref(),
+                    &self.mapping,
+                )?)
+            }
             StorageFormat::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             StorageFormat::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
             StorageFormat::Plugin(used) => Box::new(crate::plugin::write::PluginEncoder::new(

@@ -13,6 +13,7 @@ use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderB
 use runi_formats::FileEncoding;
 use runi_formats::encode::columns::conform;
 use runi_formats::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
+use runi_formats::parquet::ColumnMapping;
 use runi_io::secret::FileKey;
 use runi_io::sink::OutputSummary;
 use runi_io::{StorageError, temp};
@@ -326,7 +327,7 @@ impl DataFiles {
     /// can have types that Parquet lacks.
     fn spill_encoding(&self) -> FileEncoding {
         if self.is_parquet() {
-            self.encoding.clone()
+            self.encoding.clone().with_mapping(ColumnMapping::default())
         } else {
             FileEncoding::plain(StorageFormat::Arrow)
         }

@@ -10,6 +10,7 @@
 use super::DeltaSinkTable;
 use super::commit::DeltaChange;
 use super::data_file::NewFile;
+use super::mapping;
 use super::old_files::{ListedFile, OldFile, RowSubset, list, open_files};
 use super::state::Witness;
 use crate::object::ObjectStores;
@@ -310,7 +311,8 @@ pub(super) fn table_checksum(
 ) -> Result<u64, StorageError> {
     let name = path.to_string_lossy();
     let partitioned_by = state.metadata().partition_columns();
-    let files = open_files(stores, path, &name, partitioned_by, list(state))?;
+    let mapping = mapping::of_table(state.snapshot().table_configuration());
+    let files = open_files(stores, path, &name, partitioned_by, &mapping, list(state))?;
 
     FileHasher::new(&name, &state.schema(), omitted)?.hash_all(&files, RowSubset::Remaining)
 }

@@ -6,23 +6,26 @@
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
 use super::checksum::ChecksumUpdate;
+use super::constraints::Constraints;
 use super::data_file::{NewFile, with_original_paths};
 use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::log::url;
-use super::protocol;
 use super::restore::RestoreActions;
 use super::state::{StateNumber, Witness};
 use super::storage::FilePlacement;
+use super::time_travel::with_commit_timestamp;
 use super::vectors::{self, DeletionVectors};
+use super::{mapping, protocol, schema};
 use buoyant_kernel::table_configuration::TableConfiguration;
-use deltalake_core::kernel::transaction::{CommitData, TransactionError};
+use deltalake_core::kernel::transaction::CommitData;
 use deltalake_core::kernel::{Action, Add, DeletionVectorDescriptor, MetadataExt};
 use deltalake_core::operations::create::CreateBuilder;
 use deltalake_core::protocol::{DeltaOperation, SaveMode};
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use runi_formats::parquet::MappingMode;
 use runi_io::StorageError;
 use runi_io::dataset::{
     DatasetState, RowIntegrity, StateUpdate, StoredDataset, TargetChanges, UpdateError,
@@ -55,6 +58,12 @@ pub(super) struct DeltaChange {
     pub(super) vectors: DeletionVectors,
     #[serde(default)]
     pub(super) checksum: ChecksumUpdate,
+    /// The constraints that the new rows are known to satisfy.
+    #[serde(default)]
+    pub(super) constraints: Constraints,
+    /// Whether the new files also have existing rows, copied from the removed ones.
+    #[serde(default)]
+    pub(super) copies_rows: bool,
     /// `None` for maintenance, and for the table of one interval.
     pub(super) state: Option<PendingState>,
     /// Whether a stream makes the commit. Its table gets smaller checkpoints.
@@ -154,6 +163,8 @@ impl DeltaChange {
                 CommitPurpose::Record => ChecksumUpdate::Keep,
                 _ => ChecksumUpdate::Discard,
             },
+            constraints: Constraints::default(),
+            copies_rows: false,
             state: None,
             is_stream: false,
         }
@@ -180,11 +191,11 @@ impl DeltaChange {
             .flat_map(DatasetState::sensitive_columns);
         let sensitive: BTreeSet<String> = earlier
             .chain(&self.table.labeled_columns)
-            .cloned()
+            .map(|name| self.table.mapping.physical_name(name).to_owned())
             .collect();
         self.files
             .iter()
-            .map(|file| file.action(&sensitive))
+            .map(|file| file.action(&self.table.mapping, &sensitive))
             .collect()
     }
 
@@ -237,13 +248,7 @@ impl DeltaChange {
             }
         };
 
-        let deletes_rows = actions
-            .iter()
-            .any(|action| matches!(action, Action::Remove(file) if file.data_change));
-        let is_restore = matches!(self.purpose, CommitPurpose::Restore(_));
-        if deletes_rows && !is_restore && protocol::is_append_only(config) {
-            return Err(DeltaTableError::from(TransactionError::DeltaTableAppendOnly).into());
-        }
+        self.check_allowed(config, &actions)?;
 
         let new_state = match restored {
             Some(mut restored) => {
@@ -272,6 +277,9 @@ impl DeltaChange {
         if removes_files {
             text = with_original_paths(text, found.files().await?)?;
         }
+        if protocol::has_commit_timestamps(config) {
+            text = with_commit_timestamp(&text, &found.log, found.version()).await?;
+        }
 
         Ok(DeltaLogEntry {
             version,
@@ -279,6 +287,30 @@ impl DeltaChange {
             state: new_state,
             checkpoint_interval: config.table_properties().checkpoint_interval(),
         })
+    }
+
+    /// Applies the rules of the version that the commit follows, which may be later than its plan.
+    fn check_allowed(
+        &self,
+        config: &TableConfiguration,
+        actions: &[Action],
+    ) -> Result<(), IncompatibleTable> {
+        let is_delete =
+            |action: &Action| matches!(action, Action::Remove(file) if file.data_change);
+        let is_erasure = self.purpose == CommitPurpose::Erase;
+
+        if protocol::is_append_only(config) && (is_erasure || actions.iter().any(is_delete)) {
+            return Err(IncompatibleTable::AppendOnly);
+        }
+        if protocol::has_change_feed(config) && (is_erasure || self.copies_rows) {
+            return Err(IncompatibleTable::ChangeFeed);
+        }
+        if self.purpose == CommitPurpose::Write
+            && self.table.constraints(Some(config))? != self.constraints
+        {
+            return Err(IncompatibleTable::NewConstraints);
+        }
+        Ok(())
     }
 
     /// The log entry that creates the table.
@@ -298,7 +330,9 @@ impl DeltaChange {
         let default_time_travel = self.is_stream.then_some(STREAM_TIME_TRAVEL);
         let time_travel = self.table.time_travel.or(default_time_travel);
         let protocol = state.protocol().clone();
-        let metadata = with_time_travel(state.metadata().clone(), time_travel)?;
+        let metadata = with_time_travel(state.metadata().clone(), time_travel)?
+            .add_config_key(schema::MANAGED.to_owned(), true.to_string())
+            .map_err(DeltaTableError::from)?;
         let (protocol, metadata) = if self.table.deletion_vectors {
             vectors::enable(&protocol, metadata)?
         } else {
@@ -441,6 +475,9 @@ impl DeltaChange {
                 .with_schema(schema)
                 .map_err(DeltaTableError::from)?;
             protocol = protocol::for_schema(&protocol, schema)?;
+            if self.table.mapping.mode != MappingMode::None {
+                metadata = mapping::with_max_id(metadata, schema)?;
+            }
         }
         if self.table.deletion_vectors && !vectors::are_enabled(config) {
             (protocol, metadata) = vectors::enable(&protocol, metadata)?;

@@ -98,8 +98,14 @@ impl DeltaSinkTable {
         let schema: Schema = (&self.schema)
             .try_into_arrow()
             .map_err(StorageError::context("cannot read the columns of a table"))?;
-        let bytes = write_rows(&files, &Arc::new(schema), &parts_metadata(&parts)?, output)
-            .map_err(|error| error.at(&self.sink, &self.path))?;
+        let bytes = write_rows(
+            &files,
+            &Arc::new(schema),
+            &self.mapping,
+            &parts_metadata(&parts)?,
+            output,
+        )
+        .map_err(|error| error.at(&self.sink, &self.path))?;
         Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
     }
 }

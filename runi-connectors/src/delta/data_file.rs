@@ -9,6 +9,7 @@ use arrow::datatypes::DataType;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{Add, DeletionVectorDescriptor, LogicalFileView, Remove};
 use deltalake_core::table::state::DeltaTableState;
+use runi_formats::parquet::ColumnMapping;
 use runi_io::dataset::LoadId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -62,11 +63,16 @@ impl NewFile {
         )
     }
 
-    /// The `add` action, without any value of the `sensitive` columns in its statistics.
-    pub(super) fn action(&self, sensitive: &BTreeSet<String>) -> Add {
+    /// The `add` action, without any value of the `sensitive` columns in its statistics. These are
+    /// physical names.
+    pub(super) fn action(&self, mapping: &ColumnMapping, sensitive: &BTreeSet<String>) -> Add {
+        let values = self.partition.0.iter();
+        let values =
+            values.map(|(name, value)| (mapping.physical_name(name).to_owned(), value.clone()));
+
         Add {
             path: self.name(),
-            partition_values: self.partition.0.iter().cloned().collect(),
+            partition_values: values.collect(),
             size: i64::try_from(self.bytes).unwrap_or(i64::MAX),
             modification_time: chrono::Utc::now().timestamp_millis(),
             data_change: true,

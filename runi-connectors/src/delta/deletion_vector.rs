@@ -33,8 +33,8 @@ const DAMAGED: ReadError = ReadError::Invalid(
      `runi table restore`",
 );
 
-/// Reads the vector of a file with `rows` rows. `open` receives a path in the table and the file's
-/// minimum size.
+/// Reads the vector of a file with `rows` rows. `open` receives a decoded path, which may be absolute,
+/// and the file's minimum size.
 pub(crate) fn read_vector(
     vector: &DeletionVectorDescriptor,
     rows: i64,
@@ -42,12 +42,7 @@ pub(crate) fn read_vector(
 ) -> Result<DeletedRows, ReadError> {
     let bytes = match vector.storage_type {
         StorageType::Inline => z85::decode(&vector.path_or_inline_dv).map_err(|_| DAMAGED)?,
-        StorageType::UuidRelativePath => stored(vector, open)?,
-        StorageType::AbsolutePath => {
-            return Err(ReadError::Invalid(
-                "has an absolute path, which is not supported; copy the rows to a new table",
-            ));
-        }
+        StorageType::UuidRelativePath | StorageType::AbsolutePath => stored(vector, open)?,
     };
     let bitmap = bytes
         .strip_prefix(&MAGIC)
@@ -68,7 +63,11 @@ fn stored(
     vector: &DeletionVectorDescriptor,
     open: impl FnOnce(&str, u64) -> Result<DataFile, StorageError>,
 ) -> Result<Vec<u8>, ReadError> {
-    let name = file_of(vector).ok_or(DAMAGED)?;
+    let name = match vector.storage_type {
+        StorageType::AbsolutePath => decode_path(&vector.path_or_inline_dv),
+        _ => file_of(vector),
+    };
+    let name = name.ok_or(DAMAGED)?;
     let start = u64::try_from(vector.offset.unwrap_or(1)).map_err(|_| DAMAGED)?;
     let length = u64::try_from(vector.size_in_bytes).map_err(|_| DAMAGED)? + 8;
     let file = open(&name, start + length).map_err(ReadError::Engine)?;
@@ -95,6 +94,11 @@ fn stored(
     } else {
         Err(DAMAGED)
     }
+}
+
+fn decode_path(path: &str) -> Option<String> {
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8();
+    decoded.ok().map(String::from)
 }
 
 /// Returns the file that stores a vector, relative to the table. Returns `None` for inline vectors,

@@ -13,7 +13,7 @@ use super::parts::{parts_metadata, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
 use super::state::{forget_value_ranges, state_of};
-use super::vacuum;
+use super::{mapping, vacuum};
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
@@ -22,6 +22,7 @@ use arrow::datatypes::{FieldRef, Schema};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
+use runi_formats::parquet::MappingMode;
 use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_io::dataset::{DatasetState, LOAD_COLUMN};
 use runi_io::path::remote_address;
@@ -85,6 +86,9 @@ impl ExistingTable {
         let table = self.table.wait(self.load())?;
         let (hits, found) = self.hits(&table, filter)?;
         if !hits.is_empty() {
+            let state = table.snapshot().map_err(|error| self.table.failed(error))?;
+            let writable = self.table.check(state.snapshot().table_configuration());
+            writable.map_err(|error| StorageError::sink(&self.table.sink, error.to_string()))?;
             check()?;
         }
         let name = |hit: &MatchedFile| hit.file.name.clone();
@@ -123,9 +127,10 @@ impl ExistingTable {
         }
 
         let current: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();
-        let stored = self
-            .table
-            .wait(objects(table))?
+        let stored = self.table.wait(objects(table))?;
+        self.check_searchable(&stored, filter)?;
+
+        let stored = stored
             .into_iter()
             .map(|object| (object.location.to_string(), object.size));
         let old = stored.filter(|(name, _)| is_data_file(name) && !current.contains(name));
@@ -145,6 +150,7 @@ impl ExistingTable {
                 .iter()
                 .filter(|field| file.partition.has(field.name()));
             let (own, mut whole) = (file.schema(), file.clone());
+            self.check_dropped_columns(&own)?;
             let fields: Vec<FieldRef> = own
                 .fields()
                 .iter()
@@ -206,6 +212,41 @@ impl ExistingTable {
         Ok((hits, found))
     }
 
+    /// Rejects a table that can have values of the subject where the search does not look.
+    fn check_searchable(
+        &self,
+        stored: &[ObjectMeta],
+        filter: &dyn ErasureFilter,
+    ) -> Result<(), StorageError> {
+        let table = &self.table;
+        let is_change_file =
+            |object: &ObjectMeta| object.location.as_ref().starts_with("_change_data/");
+        let is_mapped = table.mapping.mode != MappingMode::None;
+
+        let why = if stored.iter().any(is_change_file) {
+            "the table has change files in `_change_data`, from which rows cannot be erased; disable \
+             its change data feed, and vacuum it"
+        } else if is_mapped && table.partitioned_by.iter().any(|name| filter.needs(name)) {
+            "a partition column identifies the subject, but with column mapping, the files of earlier \
+             versions do not tell their partition; copy the rows to a new table"
+        } else {
+            return Ok(());
+        };
+        Err(StorageError::sink(&table.sink, why))
+    }
+
+    /// A dropped column has no logical name, so the filter cannot tell whether it identifies the subject.
+    fn check_dropped_columns(&self, file: &Schema) -> Result<(), StorageError> {
+        let mut names = file.fields().iter().map(|field| field.name());
+        if !names.any(|name| self.table.mapping.is_dropped(name)) {
+            return Ok(());
+        }
+
+        let why = "a data file still has a dropped column, which cannot be searched; rewrite the \
+                   files, as `REORG TABLE … APPLY (PURGE)` does in Spark, and vacuum the table";
+        Err(StorageError::sink(&self.table.sink, why))
+    }
+
     /// Rewrites the remaining rows of a file. The new file records their loads even if it is
     /// empty, so that a run can still replace them.
     fn rewrite_remaining_rows(
@@ -228,8 +269,14 @@ impl ExistingTable {
             .snapshot()
             .arrow_schema();
         let (staged, output) = staging.create()?;
-        let bytes = write_rows(&[&file], &schema, &parts_metadata(&parts)?, output)
-            .map_err(|error| error.at(&self.table.sink, &self.table.path))?;
+        let bytes = write_rows(
+            &[&file],
+            &schema,
+            &self.table.mapping,
+            &parts_metadata(&parts)?,
+            output,
+        )
+        .map_err(|error| error.at(&self.table.sink, &self.table.path))?;
         Ok(Some(NewFile::new(
             (Uuid::now_v7(), 0),
             file.partition,
@@ -408,9 +455,11 @@ impl ExistingTable {
 /// before its mask. They do if the file was written before the column got its label.
 async fn has_sensitive_bounds(table: &DeltaTable, files: &BTreeSet<String>) -> DeltaResult<bool> {
     let state = state_of(table).await?.state;
-    let sensitive: Vec<&String> = state
+    let mapping = mapping::of_table(table.snapshot()?.snapshot().table_configuration());
+    let sensitive: Vec<&str> = state
         .iter()
         .flat_map(DatasetState::sensitive_columns)
+        .map(|name| mapping.physical_name(name))
         .collect();
     if sensitive.is_empty() || files.is_empty() {
         return Ok(false);

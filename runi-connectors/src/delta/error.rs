@@ -7,14 +7,41 @@ use runi_model::diagnostics::quoted_list;
 pub(super) enum IncompatibleTable {
     #[error("{0}")]
     InvalidSchema(String),
-    #[error("{0}; write to a new table")]
-    UnsupportedProtocol(String),
-    #[error("the table has the constraint `{0}`, which this sink cannot check")]
-    Constraint(String),
-    #[error("the table uses column mapping, which is not supported")]
-    ColumnMapping,
-    #[error("column `{column}` of the table has `{key}`, which this sink cannot check")]
-    ColumnRule { column: String, key: &'static str },
+    #[error(
+        "the table needs Delta reader version {reader} and writer version {writer}, which are not \
+         supported; write to a new table"
+    )]
+    UnsupportedVersion { reader: i32, writer: i32 },
+    #[error("Runi cannot write to a table with {}; write to a new table", quoted_list(.0))]
+    UnsupportedFeatures(Vec<String>),
+    #[error("column `{column}` of the table has `{key}`, which this sink cannot honor")]
+    ColumnRule { column: String, key: String },
+    #[error("{name} of the table cannot be checked: {reason}")]
+    UncheckedConstraint { name: String, reason: String },
+    #[error(
+        "a row violates {name} of the table; add the rule to the contract to quarantine such \
+         rows"
+    )]
+    ViolatedConstraint { name: String },
+    #[error(
+        "the column `{0}` of the table is `NOT NULL`, but the sink does not write it; add it to the \
+         sink, or ask the table's owner to drop the constraint"
+    )]
+    RequiredColumn(String),
+    #[error("the table has constraints that these rows were not checked against")]
+    NewConstraints,
+    #[error("another writer has changed the columns of the table; run again")]
+    ChangedMapping,
+    #[error(
+        "the table has `changeDataFeed`, and Runi writes no change files for updates and deletes; \
+         use `mode=append` or `mode=overwrite`, or write to a new table"
+    )]
+    ChangeFeed,
+    #[error(
+        "the table is append-only, so its rows cannot be changed or deleted; its owner can set \
+         `delta.appendOnly` to `false`"
+    )]
+    AppendOnly,
     #[error(
         "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the \
          old name, or write to a new table"
@@ -52,4 +79,16 @@ pub(super) enum HistoryGap {
          read them"
     )]
     Vacuumed(u64),
+}
+
+/// Why a source cannot read the version that it selects. Each message follows the table's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnavailableVersion {
+    #[error("has no such version in its log; `runi table history` lists its versions")]
+    NotInLog,
+    #[error(
+        "has sensitive columns, which earlier versions may store without their masks; remove \
+         `version=` and `timestamp=`"
+    )]
+    Sensitive,
 }

@@ -15,13 +15,12 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use deltalake_core::kernel::StructType;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
-use runi_formats::FileEncoding;
 use runi_formats::encode::EncodeError;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
 use runi_io::sink::{QueryPartition, QueryTable, SinkQuery};
 use runi_io::types::canonical_layout;
-use runi_model::ir::{StorageFormat, VALID_FROM};
+use runi_model::ir::VALID_FROM;
 use runi_model::sql::quote_name;
 use std::path::Path;
 use std::sync::Arc;
@@ -63,7 +62,7 @@ impl DeltaSinkTable {
             &self.path,
             fields.clone(),
             &self.partitioned_by,
-            FileEncoding::plain(StorageFormat::parquet()),
+            self.encoding(),
         );
         self.query(&sql, &fields, old, new, &mut |batch| {
             files.write(&batch, staging)
@@ -96,7 +95,7 @@ impl DeltaSinkTable {
     }
 
     /// Runs `sql` on the tables `old` and `new`, which also has the column [`DELETED`].
-    fn query(
+    pub(super) fn query(
         &self,
         sql: &str,
         fields: &[FieldRef],
@@ -106,7 +105,7 @@ impl DeltaSinkTable {
     ) -> Result<(), StorageError> {
         let Some(engine) = &self.query_engine else {
             return Err(StorageError::bug(
-                "cannot compute row history",
+                "cannot query the rows of a sink",
                 "the sink has no query engine",
             ));
         };
@@ -141,7 +140,7 @@ impl DeltaSinkTable {
     }
 }
 
-fn arrow_fields(columns: &StructType) -> Result<Vec<FieldRef>, StorageError> {
+pub(super) fn arrow_fields(columns: &StructType) -> Result<Vec<FieldRef>, StorageError> {
     let schema: Schema = columns
         .try_into_arrow()
         .map_err(StorageError::context("cannot read the columns of a table"))?;

@@ -9,7 +9,7 @@ use super::old_files::{ListedFile, removed};
 use super::parts::last_loads;
 use super::restore::RestoreActions;
 use super::widen::WidenedTable;
-use super::{ACCESS, DeltaSinkTable, vacuum};
+use super::{ACCESS, DeltaSinkTable, mapping, vacuum};
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use crate::registration::file_connectors_with;
@@ -160,6 +160,7 @@ impl ExistingTable {
             executors: None,
             interrupt: Arc::clone(&interrupt),
             schema: state.schema().as_ref().clone(),
+            mapping: mapping::of_table(state.snapshot().table_configuration()),
             notes: Default::default(),
         };
         Ok(Some(Self {

@@ -7,6 +7,7 @@ mod checksum;
 mod commit;
 mod compact;
 pub(crate) mod connector;
+mod constraints;
 mod data_file;
 mod deletion_vector;
 mod erase;
@@ -16,6 +17,7 @@ mod file_statistics;
 mod history;
 mod log;
 mod maintenance;
+mod mapping;
 mod merge;
 mod old_files;
 mod parts;
@@ -30,11 +32,13 @@ mod row_writer;
 mod schema;
 mod series;
 mod sink;
+mod spark_sql;
 mod state;
 mod statistics;
 mod step;
 mod storage;
 mod tasks;
+mod time_travel;
 mod vacuum;
 mod vectors;
 mod widen;
@@ -45,19 +49,22 @@ use crate::object::ObjectStores;
 use arrow::datatypes::FieldRef;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use cache::{TableCache, TableSnapshot};
+use deltalake_core::kernel::StructType;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
-use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTableError};
 use error::IncompatibleTable;
 use log::{io_error, message};
 use runi_formats::encode::columns::schema_of;
+use runi_formats::parquet::ColumnMapping;
 use runi_io::dataset::{Resolution, StoredDataset};
+use runi_io::rows::DELETED;
 use runi_io::runtime::block_on;
 use runi_io::sink::{SinkExecutors, SinkQueryEngine, SinkSpec};
 use runi_io::{StorageError, library_message};
 use runi_model::ir::WriteMode;
 use runi_model::scalar::Duration;
+use schema::SchemaEvolution;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -101,7 +108,10 @@ pub struct DeltaSinkTable {
     /// Stops phase one between two data files. Phase two cannot be interrupted.
     #[serde(skip)]
     interrupt: Arc<AtomicBool>,
+    /// The columns of the sink, with their physical names if the table has column mapping.
     schema: StructType,
+    #[serde(default)]
+    mapping: ColumnMapping,
     /// Custom metadata for the `commitInfo` action.
     notes: HashMap<String, serde_json::Value>,
 }
@@ -150,7 +160,7 @@ impl DeltaSinkTable {
         let appends_own_table = spec.path_template.is_some() && *spec.mode == WriteMode::Append;
         let is_replaced = appends_own_table || spec.dataset.resolution == Resolution::FullRefresh;
         let is_upsert = matches!(spec.mode, WriteMode::Replace { .. });
-        let table = Self {
+        let mut table = Self {
             sink: spec.name.to_owned(),
             path: target.to_owned(),
             stores: stores.clone(),
@@ -166,6 +176,7 @@ impl DeltaSinkTable {
             executors: None,
             interrupt: Arc::clone(&spec.interrupt),
             schema,
+            mapping: ColumnMapping::default(),
             notes,
         };
 
@@ -179,12 +190,26 @@ impl DeltaSinkTable {
             },
         };
 
+        let config = found.config();
+        table.schema =
+            mapping::assign(&table.schema, config).map_err(|error| table.failed(error))?;
+        table.mapping = mapping::of_load(&table.schema, config);
+        if matches!(table.mode, WriteMode::History { .. }) {
+            table.mapping.columns.push(mapping::staged_only(DELETED));
+        }
+
         let incompatible = |error: IncompatibleTable| rejected(error.to_string());
         if table.keeps_rows {
             check_names(spec, &found.lazy.schema()).map_err(incompatible)?;
             check_types(spec, fields, &found.lazy.arrow_schema()).map_err(incompatible)?;
         }
-        table.check(found.config()).map_err(incompatible)?;
+        table.check(config).map_err(incompatible)?;
+        table.constraints(Some(config)).map_err(incompatible)?;
+
+        let updates_rows = table.mode.is_incremental() && table.mode != WriteMode::Append;
+        if updates_rows && protocol::has_change_feed(config) {
+            return Err(incompatible(IncompatibleTable::ChangeFeed));
+        }
         Ok(table)
     }
 
@@ -203,7 +228,11 @@ impl DeltaSinkTable {
 
     /// Fails if the rows cannot be written to the table.
     fn check(&self, config: &TableConfiguration) -> Result<(), IncompatibleTable> {
-        check_writable(config)?;
+        protocol::check_supported(config.protocol())?;
+        if !mapping::is_current(&self.schema, self.mapping.mode, config) {
+            return Err(IncompatibleTable::ChangedMapping);
+        }
+
         check_partitions(&self.partitioned_by, config.metadata().partition_columns())?;
         self.new_schema(config).map(|_| ())
     }
@@ -226,12 +255,15 @@ impl DeltaSinkTable {
         &self,
         config: &TableConfiguration,
     ) -> Result<Option<StructType>, IncompatibleTable> {
-        schema::changed(
-            &self.schema,
-            &config.logical_schema(),
-            self.keeps_rows,
-            self.notes.contains_key(runi_io::sink::CONTRACT),
-        )
+        let evolution = SchemaEvolution {
+            keeps_rows: self.keeps_rows,
+            has_contract: self.notes.contains_key(runi_io::sink::CONTRACT),
+            is_managed: config
+                .metadata()
+                .configuration()
+                .contains_key(schema::MANAGED),
+        };
+        schema::changed(&self.schema, &config.logical_schema(), evolution)
     }
 
     /// Blocks on a delta-rs operation.
@@ -253,51 +285,6 @@ impl DeltaSinkTable {
             None => StorageError::sink(&self.sink, message(&error)),
         }
     }
-}
-
-/// Rejects tables with features that this writer does not support.
-fn check_writable(config: &TableConfiguration) -> Result<(), IncompatibleTable> {
-    protocol::check_supported(config.protocol())?;
-
-    let configuration = config.metadata().configuration();
-    if let Some(key) = configuration
-        .keys()
-        .find(|key| key.starts_with("delta.constraints."))
-    {
-        return Err(IncompatibleTable::Constraint(key.clone()));
-    }
-    if configuration
-        .get("delta.columnMapping.mode")
-        .is_some_and(|mode| mode != "none")
-    {
-        return Err(IncompatibleTable::ColumnMapping);
-    }
-
-    for field in config.logical_schema().fields() {
-        if let Some(key) = ["delta.invariants", "delta.generationExpression"]
-            .into_iter()
-            .find(|key| has_metadata(field, key))
-        {
-            return Err(IncompatibleTable::ColumnRule {
-                column: field.name().clone(),
-                key,
-            });
-        }
-    }
-    Ok(())
-}
-
-/// Whether a column or one of its nested fields has this key.
-fn has_metadata(field: &StructField, key: &str) -> bool {
-    fn inside(ty: &DataType, key: &str) -> bool {
-        match ty {
-            DataType::Struct(parts) => parts.fields().any(|part| has_metadata(part, key)),
-            DataType::Array(list) => inside(list.element_type(), key),
-            DataType::Map(map) => inside(map.key_type(), key) || inside(map.value_type(), key),
-            _ => false,
-        }
-    }
-    field.metadata().contains_key(key) || inside(field.data_type(), key)
 }
 
 /// Rejects a table that has a column under the old name of a field, because its rows would have

@@ -4,7 +4,7 @@ use super::DeltaSinkTable;
 use super::commit::RemovedFiles;
 use super::data_file::{NewFile, live_rows};
 use super::deletion_vector::{ReadError, file_of, read_vector};
-use super::references::is_canonical;
+use super::references::{is_canonical, path_in_table};
 use super::row_writer::load_field;
 use super::storage::{ExpectedFiles, storage};
 use crate::common::new_keys::{KeyMatch, NewKeys, RankedKeySet, WantedKeys};
@@ -26,7 +26,7 @@ use parquet::arrow::arrow_reader::{
 use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData};
 use rayon::prelude::*;
 use runi_formats::encode::EncodeError;
-use runi_formats::parquet::DeletedRows;
+use runi_formats::parquet::{ColumnMapping, DeletedRows, LegacyCalendar};
 use runi_formats::typed::aligned;
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
@@ -59,6 +59,7 @@ pub(super) enum RowSubset {
 pub(super) struct ListedFile {
     /// The path in the table.
     pub(super) name: String,
+    /// The partition values, by the physical names of their columns.
     pub(super) values: HashMap<String, Option<String>>,
     pub(super) bytes: u64,
     /// The number of rows, including deleted ones. `None` without statistics.
@@ -93,7 +94,9 @@ pub(super) struct OldFile {
     pub(super) name: String,
     pub(super) file: DataFile,
     pub(super) partition: PartitionValues,
+    /// With the logical names of the columns.
     metadata: ArrowReaderMetadata,
+    calendar: LegacyCalendar,
     pub(super) vector: Option<DeletionVectorDescriptor>,
     /// The rows masked by the deletion vector. They never match.
     pub(super) deleted: Arc<DeletedRows>,
@@ -127,6 +130,7 @@ impl DeltaSinkTable {
             &self.path,
             &self.sink,
             &self.partitioned_by,
+            &self.mapping,
             files,
         )
     }
@@ -138,8 +142,17 @@ pub(super) fn open_files(
     table: &Path,
     sink: &str,
     partitioned_by: &[String],
+    mapping: &ColumnMapping,
     files: Vec<ListedFile>,
 ) -> Result<Vec<OldFile>, StorageError> {
+    let open_path = |path: &str, bytes: u64| match path_in_table(table, path) {
+        Some(name) => storage(stores, table).open(&name, bytes),
+        None => {
+            let why = format!("the log refers to the file `{path}`, which is outside of the table");
+            Err(StorageError::sink(sink, why))
+        }
+    };
+
     let open = |ListedFile {
                     name,
                     values,
@@ -150,21 +163,24 @@ pub(super) fn open_files(
         let partition = PartitionValues(
             partitioned_by
                 .iter()
-                .map(|name| (name.clone(), values.get(name).cloned().flatten()))
+                .map(|name| {
+                    (
+                        name.clone(),
+                        values.get(mapping.physical_name(name)).cloned().flatten(),
+                    )
+                })
                 .collect(),
         );
-        let file = storage(stores, table).open(&name, bytes)?;
+        let file = open_path(&name, bytes)?;
         let file = OldFile {
             partition,
-            ..OldFile::new(sink, name, file)?
+            ..OldFile::new(sink, name, file, mapping)?
         };
 
         let Some(vector) = vector else {
             return Ok(file);
         };
-        let read = read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
-            storage(stores, table).open(name, bytes)
-        });
+        let read = read_vector(&vector, file.metadata().num_rows(), open_path);
         match read {
             Ok(deleted) => Ok(OldFile {
                 vector: Some(vector),
@@ -211,16 +227,23 @@ pub(super) fn list(state: &DeltaTableState) -> Vec<ListedFile> {
 }
 
 impl OldFile {
-    fn new(sink: &str, name: String, file: DataFile) -> Result<Self, StorageError> {
+    fn new(
+        sink: &str,
+        name: String,
+        file: DataFile,
+        mapping: &ColumnMapping,
+    ) -> Result<Self, StorageError> {
         // Use the table's types, not the Arrow schema embedded in the file.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let metadata = ArrowReaderMetadata::load(&file.open()?, options)
+            .and_then(|footer| mapping.to_logical(footer))
             .and_then(runi_formats::parquet::int96::in_microseconds);
         let metadata = metadata.map_err(|error| EncodeError::from(error).at(sink, file.path()))?;
         Ok(Self {
             name,
             file,
             partition: PartitionValues::default(),
+            calendar: LegacyCalendar::of(&metadata),
             metadata,
             vector: None,
             deleted: Arc::default(),
@@ -277,7 +300,7 @@ impl OldFile {
 
         Ok(Self {
             partition: file.partition.clone(),
-            ..Self::new(&table.sink, String::new(), content)?
+            ..Self::new(&table.sink, String::new(), content, &table.mapping)?
         })
     }
 
@@ -293,6 +316,15 @@ impl OldFile {
         })
     }
 
+    /// Those of the `fields` that the file has.
+    fn projection(&self, fields: &[FieldRef]) -> ProjectionMask {
+        let stored = self.metadata.schema();
+        let roots = fields
+            .iter()
+            .filter_map(|field| stored.fields().find(field.name()));
+        ProjectionMask::roots(self.metadata.parquet_schema(), roots.map(|(root, _)| root))
+    }
+
     /// Reads these columns in batches of at most `batch_rows` rows.
     fn read(
         &self,
@@ -306,7 +338,9 @@ impl OldFile {
                 .with_batch_size(batch_rows)
                 .build()?;
 
+        let calendar = self.calendar.clone();
         Ok(reader.map(move |batch| {
+            let batch = batch.and_then(|batch| calendar.rebase(batch));
             batch.map_err(|error| match open.read_failure() {
                 Some(failure) => EncodeError::Io(failure),
                 None => EncodeError::from(error),
@@ -333,17 +367,7 @@ impl OldFile {
             return Ok(());
         }
 
-        let read = stored
-            .iter()
-            .enumerate()
-            .filter(|(_, column)| {
-                keys.fields()
-                    .iter()
-                    .any(|field| field.name() == column.name())
-            })
-            .map(|(at, _)| at);
-        let mask = ProjectionMask::roots(self.metadata.parquet_schema(), read);
-
+        let mask = self.projection(keys.fields());
         let mut found = BooleanBufferBuilder::new(self.stored_rows());
         for batch in self.read(mask, SEARCHED_ROWS).map_err(failed)? {
             let batch = batch.map_err(failed)?;
@@ -457,7 +481,7 @@ impl OldFile {
         subset: RowSubset,
         schema: SchemaRef,
     ) -> Result<impl Iterator<Item = Result<RecordBatch, EncodeError>> + use<>, EncodeError> {
-        let reader = self.read(ProjectionMask::all(), BATCH_ROWS)?;
+        let reader = self.read(self.projection(schema.fields()), BATCH_ROWS)?;
         let (found, file) = (self.found.clone(), self.clone());
 
         let mut first = 0;

@@ -303,6 +303,8 @@ impl StagedTable {
         changes.replaced_loads.extend(removal.loads);
 
         let mut change = DeltaChange::new(&self.table, CommitPurpose::Write);
+        change.constraints = self.table.check_rows(config, &self.files)?;
+        change.copies_rows = !removal.rest.is_empty();
         change.files = std::mem::take(&mut self.files);
         change.removed = removal.removed;
         change.vectors = removal.vectors;

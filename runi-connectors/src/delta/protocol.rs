@@ -1,29 +1,50 @@
-//! The [table features] that a Delta table must declare.
+//! The [table features] that a Delta table declares, and those that this writer honors.
 //!
 //! [table features]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#table-features
 
 use super::error::IncompatibleTable;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::DeltaResult;
-use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{Protocol, StructType, contains_timestampntz};
-use deltalake_core::table::config::TablePropertiesExt;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 const APPEND_ONLY: &str = "appendOnly";
+const CHANGE_DATA_FEED: &str = "changeDataFeed";
+const COLUMN_MAPPING: &str = "columnMapping";
+const IN_COMMIT_TIMESTAMP: &str = "inCommitTimestamp";
 
-/// Spark needs this feature for columns that must not be null. Tables that really have an invariant
-/// are rejected separately.
+/// Spark also needs this feature for columns that must not be null.
 const INVARIANTS: &str = "invariants";
 
-/// The features that a table may require of this writer.
-const WRITER_FEATURES: [&str; 8] = [
-    APPEND_ONLY,
+/// The versions that list their features by name.
+const READER_VERSION: i32 = 3;
+const WRITER_VERSION: i32 = 7;
+
+/// The features that earlier writer versions imply, each with the first such version.
+const LEGACY_FEATURES: [(i32, &str); 7] = [
+    (2, APPEND_ONLY),
+    (2, INVARIANTS),
+    (3, "checkConstraints"),
+    (4, CHANGE_DATA_FEED),
+    (4, "generatedColumns"),
+    (5, COLUMN_MAPPING),
+    (6, "identityColumns"),
+];
+
+/// The features that a table may require of this writer, besides the legacy ones. `constraints`
+/// decides on the columns that have a default or an identity.
+const SUPPORTED_FEATURES: [&str; 12] = [
+    "allowColumnDefaults",
     "checkpointProtection",
     "deletionVectors",
-    INVARIANTS,
+    "domainMetadata",
+    IN_COMMIT_TIMESTAMP,
     "timestampNtz",
+    "typeWidening",
+    "typeWidening-preview",
     "v2Checkpoint",
+    "vacuumProtocolCheck",
     "variantType",
     "variantType-preview",
 ];
@@ -38,79 +59,88 @@ pub(super) fn for_schema(protocol: &Protocol, schema: &StructType) -> DeltaResul
     }
 }
 
-/// Adds a feature that both readers and writers must support, unless `protocol` has it.
+/// Adds a feature that both readers and writers must support, unless `protocol` has it. The result
+/// lists the features that a legacy version implies.
 pub(super) fn require_feature(protocol: &Protocol, feature: &str) -> DeltaResult<Protocol> {
-    let mut declared = protocol.reader_features().into_iter().flatten();
-    if declared.any(|declared| declared.to_string() == feature) {
+    let mut readers = reader_features(protocol);
+    if !readers.insert(feature.to_owned()) {
         return Ok(protocol.clone());
     }
 
-    // Legacy protocol versions imply the first two writer features.
-    with_features(protocol, |readers, writers| {
-        readers.push(feature.to_owned());
-        writers.extend([APPEND_ONLY, INVARIANTS, feature].map(str::to_owned));
-    })
+    let mut writers = writer_features(protocol);
+    writers.extend([APPEND_ONLY, INVARIANTS, feature].map(str::to_owned));
+    readers.extend(writers.get(COLUMN_MAPPING).cloned());
+
+    Ok(serde_json::from_value(json!({
+        "minReaderVersion": READER_VERSION,
+        "minWriterVersion": WRITER_VERSION,
+        "readerFeatures": readers,
+        "writerFeatures": writers,
+    }))?)
 }
 
-/// Upgrades to a protocol with table features. `change` receives the reader and the writer
-/// features.
-fn with_features(
-    protocol: &Protocol,
-    change: impl FnOnce(&mut Vec<String>, &mut Vec<String>),
-) -> DeltaResult<Protocol> {
-    let [mut readers, mut writers] =
-        [protocol.reader_features(), protocol.writer_features()].map(|features| {
-            features
-                .into_iter()
-                .flatten()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-        });
-    change(&mut readers, &mut writers);
-    for features in [&mut readers, &mut writers] {
-        features.sort_unstable();
-        features.dedup();
-    }
-    Ok(serde_json::from_value(
-        json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}),
-    )?)
-}
-
-/// Rejects a protocol that asks more of a writer than this one does. delta-rs has a similar check,
-/// but only for a table whose files are all listed.
+/// Rejects a protocol that asks more of a writer than this one does.
 pub(super) fn check_supported(protocol: &Protocol) -> Result<(), IncompatibleTable> {
-    let unsupported = IncompatibleTable::UnsupportedProtocol;
-    PROTOCOL
-        .can_read_from_protocol(protocol)
-        .map_err(|error| unsupported(error.to_string()))?;
-
-    // Versions 3 to 6 imply features such as check constraints.
-    let version = protocol.min_writer_version();
-    if !matches!(version, 0..=2 | 7) {
-        return Err(unsupported(format!(
-            "the table needs Delta writer version {version}, which is not supported"
-        )));
+    let (reader, writer) = (protocol.min_reader_version(), protocol.min_writer_version());
+    if reader > READER_VERSION || writer > WRITER_VERSION {
+        return Err(IncompatibleTable::UnsupportedVersion { reader, writer });
     }
 
+    let is_supported = |feature: &String| {
+        SUPPORTED_FEATURES.contains(&feature.as_str())
+            || LEGACY_FEATURES.iter().any(|(_, name)| name == feature)
+    };
     let mut features = writer_features(protocol);
-    match features.find(|feature| !WRITER_FEATURES.contains(&feature.as_str())) {
-        Some(feature) => Err(unsupported(format!(
-            "the table has the feature `{feature}`, which is not supported"
-        ))),
-        None => Ok(()),
+    features.extend(reader_features(protocol));
+    features.retain(|feature| !is_supported(feature));
+
+    if features.is_empty() {
+        return Ok(());
     }
+    Err(IncompatibleTable::UnsupportedFeatures(Vec::from_iter(
+        features,
+    )))
 }
 
 /// Whether writers must not delete or update rows.
 pub(super) fn is_append_only(config: &TableConfiguration) -> bool {
-    let protocol = config.protocol();
-    let has_feature = protocol.min_writer_version() == 2
-        || writer_features(protocol).any(|feature| feature == APPEND_ONLY);
-
-    has_feature && config.table_properties().append_only()
+    is_enabled(config, APPEND_ONLY, "delta.appendOnly")
 }
 
-fn writer_features(protocol: &Protocol) -> impl Iterator<Item = String> {
-    let features = protocol.writer_features().into_iter().flatten();
-    features.map(ToString::to_string)
+/// Whether readers take the files that a commit adds and removes for its changed rows.
+pub(super) fn has_change_feed(config: &TableConfiguration) -> bool {
+    is_enabled(config, CHANGE_DATA_FEED, "delta.enableChangeDataFeed")
+}
+
+pub(super) fn has_commit_timestamps(config: &TableConfiguration) -> bool {
+    is_enabled(
+        config,
+        IN_COMMIT_TIMESTAMP,
+        "delta.enableInCommitTimestamps",
+    )
+}
+
+fn is_enabled(config: &TableConfiguration, feature: &str, property: &str) -> bool {
+    let value = config.metadata().configuration().get(property);
+    value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        && writer_features(config.protocol()).contains(feature)
+}
+
+fn reader_features(protocol: &Protocol) -> BTreeSet<String> {
+    let listed = protocol.reader_features().into_iter().flatten();
+    let implied = (protocol.min_reader_version() == 2).then(|| COLUMN_MAPPING.to_owned());
+    listed.map(ToString::to_string).chain(implied).collect()
+}
+
+fn writer_features(protocol: &Protocol) -> BTreeSet<String> {
+    let version = protocol.min_writer_version();
+    if version >= WRITER_VERSION {
+        let listed = protocol.writer_features().into_iter().flatten();
+        return listed.map(ToString::to_string).collect();
+    }
+
+    let implied = LEGACY_FEATURES
+        .iter()
+        .filter(|(since, _)| *since <= version);
+    implied.map(|(_, name)| (*name).to_owned()).collect()
 }

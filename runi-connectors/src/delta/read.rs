@@ -2,9 +2,12 @@
 //! Parquet files.
 
 use super::deletion_vector::{ReadError, read_vector};
-use super::error::HistoryGap;
+use super::error::{HistoryGap, UnavailableVersion};
 use super::file_statistics::FileStatistics;
-use super::log::io_error;
+use super::log::{io_error, wrapped};
+use super::references::path_in_table;
+use super::state::state_of;
+use super::{mapping, time_travel};
 use crate::object::{ObjectStores, table_file};
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::ipc::reader::StreamReader;
@@ -13,7 +16,8 @@ use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::{DeltaTable, DeltaTableError};
 use object_store::ObjectStoreExt;
 use runi_formats::parquet::{
-    DeletedRows, ParquetFile, ParquetReader, VersionedTableName, read_footers,
+    ColumnMapping, DeletedRows, MappingMode, ParquetFile, ParquetReader, VersionedTableName,
+    read_table_footers,
 };
 use runi_formats::typed::{BatchLayout, InputDigest, SourceFields};
 use runi_io::StorageError;
@@ -27,15 +31,15 @@ use runi_io::source::{
     DataFile, OpenSource, ReadOptions, SourceIdentity, SourceReader, SourceSnapshot, SourceSpec,
     SourceStatus, drift,
 };
-use runi_model::ir::scheme;
+use runi_model::ir::{TimeTravel, scheme};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::io::ErrorKind;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The newest version of a table.
+/// The version of a table that a source reads.
 struct DeltaLogSnapshot {
     /// The ID that the table got when it was created.
     id: String,
@@ -43,7 +47,7 @@ struct DeltaLogSnapshot {
     schema: SchemaRef,
     /// The files of this version, sorted by path.
     files: Vec<ActiveFile>,
-    column_mapping: bool,
+    mapping: ColumnMapping,
     /// Why the log cannot tell which rows are new. `None` if it can, or if all rows are wanted.
     history_gap: Option<HistoryGap>,
 }
@@ -52,6 +56,7 @@ struct DeltaLogSnapshot {
 struct ActiveFile {
     path: String,
     bytes: u64,
+    /// By the logical names of the columns.
     partition: HashMap<String, Option<String>>,
     /// The file's statistics as JSON. Only loaded if there are predicates.
     #[serde(skip)]
@@ -76,14 +81,14 @@ struct LogSelection {
     version: u64,
     /// An IPC stream without batches, in hexadecimal.
     schema: String,
+    mapping: ColumnMapping,
     files: Vec<ActiveFile>,
 }
 
-/// Opens the newest version of a table, or that of [`SourceSpec::snapshot`].
+/// Opens the version of a table that its location or [`SourceSpec::snapshot`] selects.
 ///
 /// # Errors
-/// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not
-/// allow its drift.
+/// Fails if the table is missing or damaged, or if the contract does not allow its drift.
 pub(crate) fn open(
     stores: &ObjectStores,
     spec: &SourceSpec<'_>,
@@ -116,10 +121,10 @@ pub(crate) fn open(
             continue;
         }
 
-        let mut is_needed = active.may_be_in_scope(spec, &fields, &log.schema);
+        let mut is_needed = active.may_be_in_scope(spec, &fields, &log.schema, &log.mapping);
         if !is_needed && verifies_statistics {
             let file = open(&active.path, active.bytes)?;
-            is_needed = active.has_rows_in_scope(spec, &fields, file, options)?;
+            is_needed = active.has_rows_in_scope(spec, &fields, &log.mapping, file, options)?;
         }
         if is_needed {
             needed.push(active);
@@ -132,14 +137,15 @@ pub(crate) fn open(
         .map(|(index, active)| verify_snapshot_file(spec, index, open(&active.path, active.bytes)))
         .map(|opened| opened.map(|file| InputDigest::prepare(spec, file)))
         .collect::<Result<Vec<_>, _>>()?;
-    let footers =
-        read_footers(spec, &files).map_err(|error| spec.attribute_to_change(error, &files))?;
+    let footers = read_table_footers(spec, &files, &log.mapping)
+        .map_err(|error| spec.attribute_to_change(error, &files))?;
 
     let selection = LogSelection {
         location: spec.location.path.clone(),
         id: log.id,
         version: log.version,
         schema: encode_schema(&log.schema)?,
+        mapping: log.mapping,
         files: needed,
     };
     let details = Payload::encode(&selection)?;
@@ -209,7 +215,7 @@ fn table_of_snapshot(
             version: selection.version,
             schema: decode_schema(&selection.schema)?,
             files: selection.files,
-            column_mapping: false,
+            mapping: selection.mapping,
             history_gap: None,
         },
     })
@@ -266,7 +272,8 @@ pub(crate) fn status(
     })
 }
 
-/// The data files of the newest version. `None` if some of their rows are deleted.
+/// The data files of the table. `None` if some of their rows are deleted, or their columns have other
+/// names.
 ///
 /// # Errors
 /// As [`open`], except for drift.
@@ -279,6 +286,10 @@ pub(crate) fn list_files(
         root,
         log,
     } = table(stores, spec)?;
+    if log.mapping.mode != MappingMode::None {
+        return Ok(None);
+    }
+
     let file = |active: &ActiveFile| {
         active
             .vector
@@ -298,7 +309,7 @@ pub(crate) fn list_files(
     log.files.iter().map(file).collect()
 }
 
-/// Finds the table, reads its log and rejects unsupported features.
+/// Finds the table, and reads its log.
 fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
     let root = table_root(spec)?;
     let display_name = display_path(spec.root, &root);
@@ -309,7 +320,13 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
         .and_then(|before| before.version(spec.name));
     let log = match block_on(
         "cannot access a Delta table",
-        read_log(stores, &root, since, !spec.scope().is_empty()),
+        read_log(
+            stores,
+            &root,
+            spec.location.shape.as_of,
+            since,
+            !spec.scope().is_empty(),
+        ),
     )? {
         Ok(Some(log)) => log,
         Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
@@ -317,6 +334,9 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
             return Err(bad(
                 "cannot be read as a Delta table: its log is empty".to_owned()
             ));
+        }
+        Err(DeltaTableError::GenericError { source }) if source.is::<UnavailableVersion>() => {
+            return Err(bad(source.to_string()));
         }
         Err(error) => {
             let damaged = || {
@@ -337,12 +357,6 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
              `--full-refresh`; to avoid this in the future, switch to a cursor such as \
              `since=updated_at` before that reload"
         )));
-    }
-    if log.column_mapping {
-        return Err(bad(
-            "uses column mapping, which is not supported; copy the data to a table without it"
-                .to_owned(),
-        ));
     }
     Ok(DeltaSourceTable {
         display_name,
@@ -399,18 +413,14 @@ fn data_file(
     path: &str,
     bytes: u64,
 ) -> Result<DataFile, StorageError> {
-    let relative = Path::new(path);
-    if !relative
-        .components()
-        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
-    {
+    let Some(relative) = path_in_table(root, path) else {
         return Err(spec.bad_input(
             display_name,
             format!("refers to the file `{path}`, which is outside of the table"),
         ));
-    }
+    };
     match runi_io::path::remote_address(root) {
-        Some(address) => table_file(stores, address, path, bytes),
+        Some(address) => table_file(stores, address, &relative, bytes),
         None => runi_io::source::local::data_file(spec, root.join(relative)),
     }
 }
@@ -441,15 +451,26 @@ impl ActiveFile {
         }
     }
 
+    /// Replaces the physical names of the partition columns.
+    fn rename_partition(&mut self, columns: &[String], mapping: &ColumnMapping) {
+        let mut stored = std::mem::take(&mut self.partition);
+        for name in columns {
+            let value = stored.remove(mapping.physical_name(name));
+            self.partition.insert(name.clone(), value.flatten());
+        }
+    }
+
     /// Reads the `file` to find out what its statistics should tell.
     fn has_rows_in_scope(
         &self,
         spec: &SourceSpec<'_>,
         fields: &SourceFields,
+        mapping: &ColumnMapping,
         file: DataFile,
         options: &ReadOptions,
     ) -> Result<bool, StorageError> {
-        let Some(metadata) = read_footers(spec, std::slice::from_ref(&file))?.pop() else {
+        let Some(metadata) = read_table_footers(spec, std::slice::from_ref(&file), mapping)?.pop()
+        else {
             return Ok(true);
         };
         let layout = BatchLayout::new(fields, metadata.schema(), &self.partition)?;
@@ -473,6 +494,7 @@ impl ActiveFile {
         spec: &SourceSpec<'_>,
         fields: &SourceFields,
         table: &Schema,
+        mapping: &ColumnMapping,
     ) -> bool {
         let statistics = FileStatistics::new(self.statistics.as_deref());
         spec.pruning_predicates().all(|comparison| {
@@ -480,7 +502,11 @@ impl ActiveFile {
             let name = index.and_then(|index| fields.columns.get(index)?.as_deref());
             let column = name.and_then(|name| table.field_with_name(name).ok());
             column.is_none_or(|column| {
-                statistics.allow(comparison, column.name(), column.data_type())
+                statistics.allow(
+                    comparison,
+                    mapping.physical_name(column.name()),
+                    column.data_type(),
+                )
             })
         })
     }
@@ -560,17 +586,37 @@ fn without_load_column(schema: &Schema) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
+/// Labels and masks are only known for the latest version, so sensitive tables have no time travel.
+async fn selected_version(
+    latest: &DeltaTable,
+    as_of: TimeTravel,
+) -> Result<DeltaTable, DeltaTableError> {
+    let state = state_of(latest).await?.state;
+    if state.is_some_and(|state| state.sensitive_columns().next().is_some()) {
+        return Err(wrapped(UnavailableVersion::Sensitive));
+    }
+
+    let selected = time_travel::load(latest, as_of).await?;
+    selected.ok_or_else(|| wrapped(UnavailableVersion::NotInLog))
+}
+
 /// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has
 /// the files that were added after this version.
 async fn read_log(
     stores: &ObjectStores,
     root: &Path,
+    as_of: Option<TimeTravel>,
     since: Option<(u64, SystemTime)>,
     with_statistics: bool,
 ) -> Result<Option<DeltaLogSnapshot>, DeltaTableError> {
     let Some(table) = super::log::load(stores, root).await? else {
         return Ok(None);
     };
+    let table = match as_of {
+        Some(as_of) => selected_version(&table, as_of).await?,
+        None => table,
+    };
+
     let state = table.snapshot()?;
     let (new, history_gap) = match since {
         Some((since, ended)) => match new_files(&table, since, ended).await? {
@@ -597,16 +643,19 @@ async fn read_log(
     let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
     files.sort_by(|a, b| a.path.cmp(&b.path));
 
-    let mapping = state
-        .metadata()
-        .configuration()
-        .get("delta.columnMapping.mode");
+    let mapping = mapping::of_table(state.snapshot().table_configuration());
+    if mapping.mode != MappingMode::None {
+        for file in &mut files {
+            file.rename_partition(state.metadata().partition_columns(), &mapping);
+        }
+    }
+
     Ok(Some(DeltaLogSnapshot {
         id: state.metadata().id().to_owned(),
         version: state.version(),
         schema: without_load_column(&state.snapshot().arrow_schema()),
         files,
-        column_mapping: mapping.is_some_and(|mode| mode != "none"),
+        mapping,
         history_gap,
     }))
 }

@@ -1,4 +1,4 @@
-//! Decides whether the log refers to a stored file, before that file is deleted.
+//! Resolves the paths in the log, and decides whether it refers to a file that is to be deleted.
 //!
 //! A [path in the log] can be absolute, and through links, mounts or another URL scheme, any
 //! absolute path may lead back into the table. So such a path protects every file with its name.
@@ -9,7 +9,9 @@ use super::deletion_vector::{file_name, id_of};
 use deltalake_core::kernel::{DeletionVectorDescriptor, StorageType};
 use deltalake_core::table::state::DeltaTableState;
 use object_store::path::Path;
+use runi_io::path::remote_address;
 use std::collections::HashSet;
+use std::path::Component;
 use url::Url;
 
 /// Data files and deletion vectors that must be kept.
@@ -48,6 +50,48 @@ impl ReferencedFiles {
 /// Whether a decoded path from the log is spelled as a listing of the table would spell it.
 pub(super) fn is_canonical(path: &str) -> bool {
     Url::parse(path).is_err() && Path::parse(path).is_ok_and(|parsed| parsed.as_ref() == path)
+}
+
+/// The path of a file relative to its `table`, for a decoded `path` from the log. `None` if it is
+/// outside of the table.
+pub(super) fn path_in_table(table: &std::path::Path, path: &str) -> Option<String> {
+    let is_absolute = path.starts_with('/')
+        || path.starts_with("file:/")
+        || runi_model::ir::scheme(path).is_some();
+    let relative = match remote_address(table) {
+        _ if !is_absolute => path.to_owned(),
+        Some(address) => {
+            let prefix = format!("{}/", with_standard_scheme(address).trim_end_matches('/'));
+            with_standard_scheme(path).strip_prefix(&prefix)?.to_owned()
+        }
+        None => {
+            let mut prefixes = ["file://localhost", "file://", "file:", ""].into_iter();
+            let absolute = std::path::Path::new(prefixes.find_map(|it| path.strip_prefix(it))?);
+
+            // The writer may have reached the table through a symbolic link.
+            let is_table = |directory: &&std::path::Path| {
+                *directory == table || directory.canonicalize().is_ok_and(|it| it == table)
+            };
+            let directory = absolute
+                .ancestors()
+                .find(is_table)
+                .filter(|it| it.has_root())?;
+            absolute.strip_prefix(directory).ok()?.to_str()?.to_owned()
+        }
+    };
+
+    let mut parts = std::path::Path::new(&relative).components();
+    let is_inside = parts.all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    is_inside.then_some(relative)
+}
+
+/// Replaces Hadoop's other names for a scheme.
+fn with_standard_scheme(address: &str) -> String {
+    match address.split_once("://") {
+        Some(("s3a" | "s3n", rest)) => format!("s3://{rest}"),
+        Some(("abfss", rest)) => format!("abfs://{rest}"),
+        _ => address.to_owned(),
+    }
 }
 
 fn vector_name(vector: &DeletionVectorDescriptor) -> Option<String> {

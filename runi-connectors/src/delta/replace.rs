@@ -17,7 +17,7 @@ use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
 use deltalake_core::table::state::DeltaTableState;
 use rayon::prelude::*;
 use runi_formats::encode::{EncodeError, FileEncoder, HashingOutput};
-use runi_formats::parquet::ParquetEncoder;
+use runi_formats::parquet::{ColumnMapping, ParquetEncoder};
 use runi_io::StorageError;
 use runi_io::dataset::{LOAD_COLUMN, LoadId};
 use runi_io::source::{ColumnComparison, Comparator};
@@ -333,7 +333,7 @@ impl DeltaSinkTable {
                 .write(true)
                 .open(&staged)
                 .map_err(StorageError::io("write", &self.path))?;
-            let bytes = write_rows(group, schema, metadata, output)
+            let bytes = write_rows(group, schema, &self.mapping, metadata, output)
                 .map_err(|error| error.at(&self.sink, first.file.path()))?;
             Ok(Some(NewFile::new(
                 (Uuid::now_v7(), 0),
@@ -407,6 +407,7 @@ fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFi
 pub(super) fn write_rows(
     files: &[&OldFile],
     schema: &SchemaRef,
+    mapping: &ColumnMapping,
     metadata: &[(String, String)],
     output: File,
 ) -> Result<u64, EncodeError> {
@@ -421,6 +422,7 @@ pub(super) fn write_rows(
         &fields,
         metadata,
         None,
+        mapping,
     )?);
     encoder.learn_from(files.first().map_or(&[], |file| file.first_columns()))?;
 

@@ -4,8 +4,9 @@ use super::commit::CommitError;
 use super::data_file::add_action;
 use super::deletion_vector::file_of;
 use super::log::{actions, earlier_version};
+use super::mapping;
 use super::state::state_of;
-use deltalake_core::kernel::{Add, Metadata, Remove};
+use deltalake_core::kernel::{Add, Metadata, MetadataExt, Remove};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
 use object_store::ObjectStoreExt;
@@ -70,7 +71,7 @@ impl RestoreActions {
             .map(|file| file.remove_action(true))
             .collect();
 
-        let metadata = (then.metadata() != state.metadata()).then(|| then.metadata().clone());
+        let metadata = restored_metadata(then, state)?;
         let runs = undone_runs(table, version + 1..=state.version()).await?;
         let state = restored_state(&earlier, version).await?;
 
@@ -82,6 +83,29 @@ impl RestoreActions {
             runs,
         })
     }
+}
+
+/// The metadata of the version `then`, except for the properties that must never go back. `None` if
+/// that is the current metadata.
+fn restored_metadata(
+    then: &DeltaTableState,
+    now: &DeltaTableState,
+) -> Result<Option<Metadata>, CommitError> {
+    let [earlier, current] =
+        [then, now].map(|it| mapping::mode(it.snapshot().table_configuration()));
+    if earlier != current {
+        let why = "its column mapping has changed since that version; choose a later one";
+        return Err(CommitError::Rejected(why.to_owned()));
+    }
+
+    let mut metadata = then.metadata().clone();
+    for (key, value) in now.metadata().configuration() {
+        if key == mapping::MAX_ID || key.to_lowercase().contains("incommittimestamp") {
+            let kept = metadata.add_config_key(key.clone(), value.clone());
+            metadata = kept.map_err(DeltaTableError::from)?;
+        }
+    }
+    Ok((metadata != *now.metadata()).then_some(metadata))
 }
 
 /// The state that describes the rows of `earlier`, which has loaded `version`.

@@ -62,6 +62,7 @@ impl ExistingTable {
         let files = list(state);
         let mut change = DeltaChange::new(&table, CommitPurpose::Write);
         change.removed = removed(&files);
+        change.copies_rows = true;
         for listed in files {
             for file in table.old_files(vec![listed])? {
                 change.files.push(rewriter.rewrite(&file, &mut staging)?);
@@ -131,8 +132,13 @@ impl FileRewriter<'_> {
 
         let (staged, output) = staging.create()?;
         let metadata = parts_metadata(&parts(file))?;
-        let encoder =
-            ParquetEncoder::new(HashingOutput::new(output), &self.written, &metadata, None);
+        let encoder = ParquetEncoder::new(
+            HashingOutput::new(output),
+            &self.written,
+            &metadata,
+            None,
+            &self.table.mapping,
+        );
         let mut encoder = Box::new(encoder.map_err(failed)?);
 
         let batches = file.rows(RowSubset::Remaining, schema_of(&self.read, &[]));

@@ -164,6 +164,7 @@ impl RowWriter {
 }
 
 fn data_files(table: &DeltaSinkTable, fields: &[FieldRef]) -> DataFiles {
+    // The changes to a history are only the input of the query that computes its rows.
     let partitioned_by: &[String] = match table.mode {
         WriteMode::History { .. } => &[],
         _ => &table.partitioned_by,
@@ -173,8 +174,14 @@ fn data_files(table: &DeltaSinkTable, fields: &[FieldRef]) -> DataFiles {
         &table.path,
         fields.to_vec(),
         partitioned_by,
-        FileEncoding::plain(StorageFormat::parquet()),
+        table.encoding(),
     )
+}
+
+impl DeltaSinkTable {
+    pub(super) fn encoding(&self) -> FileEncoding {
+        FileEncoding::plain(StorageFormat::parquet()).with_mapping(self.mapping.clone())
+    }
 }
 
 /// The column [`LOAD_COLUMN`].

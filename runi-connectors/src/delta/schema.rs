@@ -3,22 +3,43 @@
 use super::error::IncompatibleTable;
 use deltalake_core::kernel::{ArrayType, DataType, MapType, StructField, StructType};
 
+/// The table property that marks a table as created by Runi.
+pub(super) const MANAGED: &str = "runi.managed";
+
+/// How far a sink may change the schema of its table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SchemaEvolution {
+    /// Whether existing rows survive the commit.
+    pub(super) keeps_rows: bool,
+    pub(super) has_contract: bool,
+    /// Whether the table has the property [`MANAGED`]. Otherwise, its owner decides which columns can
+    /// be null, and what their metadata is.
+    pub(super) is_managed: bool,
+}
+
 /// The table's new schema, if a sink with the columns `ours` changes it. An overwrite replaces the
-/// schema. Other modes can add or omit nullable columns and struct fields. An omitted column becomes
-/// nullable, and without a contract, so do all added ones.
+/// columns. Other modes can add or omit nullable columns and struct fields. In a managed table, an
+/// omitted column becomes nullable. Without a contract, so do all added ones.
 ///
 /// # Errors
-/// When the rows that the table keeps do not fit.
+/// When the rows that the table keeps do not fit, or the sink omits a column that the owner requires.
 pub(super) fn changed(
     ours: &StructType,
     table: &StructType,
-    keeps_rows: bool,
-    has_contract: bool,
+    evolution: SchemaEvolution,
 ) -> Result<Option<StructType>, IncompatibleTable> {
-    let fields = if keeps_rows {
-        combined(ours, table, has_contract)?
-    } else {
+    if !evolution.is_managed {
+        check_required(ours, table)?;
+    }
+
+    let fields = if evolution.keeps_rows {
+        combined(ours, table, evolution)?
+    } else if evolution.is_managed {
         ours.fields().cloned().collect()
+    } else {
+        ours.fields()
+            .map(|field| overwritten(field, table))
+            .collect()
     };
     let is_same = fields.len() == table.fields().len()
         && fields
@@ -32,10 +53,39 @@ pub(super) fn changed(
         .map_err(|error| IncompatibleTable::InvalidSchema(error.to_string()))
 }
 
+fn check_required(ours: &StructType, table: &StructType) -> Result<(), IncompatibleTable> {
+    let is_missing = |column: &&StructField| !column.is_nullable() && !ours.contains(column.name());
+    match table.fields().find(is_missing) {
+        Some(column) => Err(IncompatibleTable::RequiredColumn(column.name().clone())),
+        None => Ok(()),
+    }
+}
+
+/// A column of another owner's table after an overwrite.
+fn overwritten(ours: &StructField, table: &StructType) -> StructField {
+    let Some(column) = table.field(ours.name()) else {
+        return StructField {
+            nullable: true,
+            ..ours.clone()
+        };
+    };
+
+    let mut column = column.clone();
+    match combined_type(ours.data_type(), column.data_type()) {
+        Some(combined) => column.data_type = combined,
+        None => {
+            column.data_type = ours.data_type().clone();
+            // No file remains whose type was widened.
+            column.metadata.remove("delta.typeChanges");
+        }
+    }
+    column
+}
+
 fn combined(
     ours: &StructType,
     table: &StructType,
-    has_contract: bool,
+    evolution: SchemaEvolution,
 ) -> Result<Vec<StructField>, IncompatibleTable> {
     let mut differences = Vec::new();
     let mut fields = Vec::new();
@@ -52,7 +102,7 @@ fn combined(
         match combined_type(field.data_type(), column.data_type()) {
             Some(data_type) => fields.push(StructField {
                 data_type,
-                nullable: column.is_nullable() || field.is_nullable(),
+                nullable: column.is_nullable() || field.is_nullable() && evolution.is_managed,
                 ..column.clone()
             }),
             None => differences.push(format!(
@@ -67,7 +117,7 @@ fn combined(
         .fields()
         .filter(|field| table.field(field.name()).is_none())
     {
-        if has_contract && !field.is_nullable() {
+        if evolution.has_contract && !field.is_nullable() {
             differences.push(format!(
                 "`{}` must not be null, but the rows in the table do not have it",
                 field.name()
@@ -86,22 +136,18 @@ fn combined(
 }
 
 /// The type that can hold the values of both the sink and the table, if they only differ in the
-/// nullable fields of their structs.
+/// nullable fields of their structs. It allows no null that the table's type forbids.
 fn combined_type(ours: &DataType, table: &DataType) -> Option<DataType> {
     match (ours, table) {
         _ if ours == table => Some(table.clone()),
         (DataType::Struct(ours), DataType::Struct(table)) => {
             combined_struct(ours, table).map(DataType::from)
         }
-        (DataType::Array(ours), DataType::Array(table))
-            if table.contains_null() || !ours.contains_null() =>
-        {
+        (DataType::Array(ours), DataType::Array(table)) => {
             let element = combined_type(ours.element_type(), table.element_type())?;
             Some(ArrayType::new(element, table.contains_null()).into())
         }
-        (DataType::Map(ours), DataType::Map(table))
-            if table.value_contains_null() || !ours.value_contains_null() =>
-        {
+        (DataType::Map(ours), DataType::Map(table)) => {
             let key = combined_type(ours.key_type(), table.key_type())?;
             let value = combined_type(ours.value_type(), table.value_type())?;
             Some(MapType::new(key, value, table.value_contains_null()).into())
@@ -120,11 +166,9 @@ fn combined_struct(ours: &StructType, table: &StructType) -> Option<StructType> 
     let mut fields = Vec::new();
     for stored in table.fields() {
         let data_type = match ours.field(stored.name()) {
-            Some(field) if stored.is_nullable() || !field.is_nullable() => {
-                combined_type(field.data_type(), stored.data_type())?
-            }
+            Some(field) => combined_type(field.data_type(), stored.data_type())?,
             None if stored.is_nullable() => stored.data_type().clone(),
-            _ => return None,
+            None => return None,
         };
         fields.push(StructField {
             data_type,

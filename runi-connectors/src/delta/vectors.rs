@@ -6,6 +6,7 @@ use super::data_file::add_action;
 use super::deletion_vector::VectorFile;
 use super::old_files::OldFile;
 use super::protocol::require_feature;
+use super::references::is_canonical;
 use super::step::write_synced;
 use super::storage::FilePlacement;
 use crate::common::staging::FileFactory;
@@ -100,6 +101,11 @@ impl DeltaSinkTable {
     ) -> Result<DeletionVectors, StorageError> {
         let mut output = VectorFile::new();
         let vector = |file: &OldFile| {
+            // delta-rs would respell an absolute path when it adds the file again.
+            if !is_canonical(&file.name) {
+                return None;
+            }
+
             let deleted = Some(file.deleted_or_found())
                 .filter(|deleted| deleted.count() <= file.stored_rows() / DELETED_SHARE)?;
             Some((

@@ -130,11 +130,8 @@ impl IpcBody {
 
         let invalid = |error: &dyn std::fmt::Display| ArrowError::ParseError(error.to_string());
         let footer = root_as_footer(&footer).map_err(|error| invalid(&error))?;
-        let schema = fb_to_schema(
-            footer
-                .schema()
-                .ok_or_else(|| invalid(&"the footer has no schema"))?,
-        );
+        let schema = footer.schema();
+        let schema = convert_schema(schema.ok_or_else(|| invalid(&"the footer has no schema"))?)?;
 
         let mut decoder = FileDecoder::new(Arc::new(schema.clone()), footer.version());
         for block in footer.dictionaries().iter().flatten() {
@@ -207,9 +204,17 @@ fn first_schema(mut stream: impl Read) -> Result<Schema, ArrowError> {
         .map(message)
         .transpose()?
         .and_then(|first| first.header_as_schema());
-    schema
-        .map(fb_to_schema)
-        .ok_or_else(|| ArrowError::ParseError("the stream does not start with a schema".to_owned()))
+    let missing = || ArrowError::ParseError("the stream does not start with a schema".to_owned());
+    convert_schema(schema.ok_or_else(missing)?)
+}
+
+fn convert_schema(schema: arrow::ipc::Schema<'_>) -> Result<Schema, ArrowError> {
+    // The decoder would not swap the bytes of the values.
+    if !schema.endianness().equals_to_target_endianness() {
+        let message = "it is big-endian; read and write it with pyarrow to convert it";
+        return Err(ArrowError::IpcError(message.to_owned()));
+    }
+    Ok(fb_to_schema(schema))
 }
 
 /// The schema of a stream in memory. `None` if it is invalid.

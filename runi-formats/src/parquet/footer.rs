@@ -1,6 +1,6 @@
 //! Reads the [footers](https://parquet.apache.org/docs/file-format/metadata/) of Parquet files.
 
-use super::int96;
+use super::{ColumnMapping, int96};
 use crate::detect::explain_file;
 use crate::typed::guarded;
 use arrow::datatypes::{DataType, Field, Schema};
@@ -36,6 +36,18 @@ pub fn read_footers(
     spec: &SourceSpec<'_>,
     files: &[DataFile],
 ) -> Result<Vec<ArrowReaderMetadata>, StorageError> {
+    read_table_footers(spec, files, &ColumnMapping::default())
+}
+
+/// As [`read_footers`], for the data files of a table. Their fields get their logical names.
+///
+/// # Errors
+/// As [`read_footers`] and [`ColumnMapping::to_logical`].
+pub fn read_table_footers(
+    spec: &SourceSpec<'_>,
+    files: &[DataFile],
+    mapping: &ColumnMapping,
+) -> Result<Vec<ArrowReaderMetadata>, StorageError> {
     let footers: Vec<_> = files.iter().map(|_| OnceLock::new()).collect();
     let next = AtomicUsize::new(0);
 
@@ -46,7 +58,10 @@ pub fn read_footers(
             let Some((file, footer)) = files.get(index).zip(footers.get(index)) else {
                 return;
             };
-            if footer.get_or_init(|| read_footer(spec, file)).is_err() {
+            if footer
+                .get_or_init(|| read_footer(spec, file, mapping))
+                .is_err()
+            {
                 next.store(files.len(), Relaxed);
             }
         }
@@ -71,6 +86,7 @@ pub fn read_footers(
 fn read_footer(
     spec: &SourceSpec<'_>,
     file: &DataFile,
+    mapping: &ColumnMapping,
 ) -> Result<ArrowReaderMetadata, StorageError> {
     let tail = file.bytes.saturating_sub(TAIL_BYTES)..file.bytes;
     let open = file.open_range(tail, file.bytes)?;
@@ -101,6 +117,7 @@ fn read_footer(
             None => ArrowReaderOptions::new(),
         };
         let metadata = ArrowReaderMetadata::load(&open, options.clone())
+            .and_then(|footer| mapping.to_logical(footer))
             .and_then(int96::in_microseconds)
             .map_err(bad)?;
         check_columns(spec, file, &metadata)?;

@@ -1,11 +1,13 @@
 //! [Apache Parquet](https://parquet.apache.org/docs/file-format/) files.
 
+mod calendar;
 mod column_settings;
 mod concatenate;
 mod deleted_rows;
 mod distributed;
 mod footer;
 pub mod int96;
+mod mapping;
 pub(crate) mod read;
 mod row_group;
 mod split;
@@ -14,9 +16,11 @@ mod verification;
 mod write;
 mod zone_maps;
 
+pub use calendar::LegacyCalendar;
 pub(crate) use concatenate::concatenate;
 pub use deleted_rows::DeletedRows;
-pub use footer::read_footers;
+pub use footer::{read_footers, read_table_footers};
+pub use mapping::{ColumnMapping, MappedField, MappingMode, Nesting};
 pub use read::{ParquetFile, ParquetReader, VersionedTableName};
 pub use split::{ParquetSplit, SplitBatches};
 pub use statistics::column_statistics;

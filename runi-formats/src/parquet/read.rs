@@ -1,5 +1,6 @@
 //! Reads Parquet files. A piece is one batch of a row group.
 
+use super::calendar::LegacyCalendar;
 use super::deleted_rows::DeletedRows;
 use super::footer::read_footers;
 use super::row_group::RowGroup;
@@ -65,6 +66,7 @@ pub struct ParquetFile {
     pub digest: InputDigest,
     pub metadata: ArrowReaderMetadata,
     pub typed: Arc<TypedFile>,
+    pub calendar: LegacyCalendar,
     /// The rows that a Delta table has deleted. They are neither read nor counted.
     pub deleted: DeletedRows,
     /// The metadata with the page index, once a predicate has needed it.
@@ -85,6 +87,7 @@ impl ParquetFile {
         });
         Self {
             digest: InputDigest::new(spec, &file),
+            calendar: LegacyCalendar::of(&metadata),
             file,
             metadata,
             typed,

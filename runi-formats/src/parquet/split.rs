@@ -274,7 +274,8 @@ impl ColumnReader {
         if self.remaining == 0 {
             self.source = None;
         }
-        Ok(Some(batch))
+        let rebased = split.file.calendar.rebase(batch);
+        rebased.map(Some).map_err(|_| split.damaged())
     }
 }
 

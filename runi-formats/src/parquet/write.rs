@@ -1,6 +1,7 @@
 //! Writes Parquet files. The columns are encoded in parallel.
 
 use super::column_settings::ColumnSettings;
+use super::mapping::{ColumnMapping, MappingMode};
 use crate::encode::block::{BlockBuffer, BlockColumns, join};
 use crate::encode::columns::schema_of;
 use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
@@ -39,6 +40,7 @@ pub struct ParquetEncoder {
     /// belong to this file.
     settings: Option<ColumnSettings>,
     schema: SchemaRef,
+    mapping: ColumnMapping,
     blocks: BlockBuffer,
     /// The current row group: for each column, the writers of its Parquet columns.
     group: Vec<Vec<ArrowColumnWriter>>,
@@ -52,6 +54,7 @@ impl ParquetEncoder {
         fields: &[FieldRef],
         metadata: &[(String, String)],
         key: Option<&FileKey>,
+        mapping: &ColumnMapping,
     ) -> Result<Self, EncodeError> {
         let pairs = metadata
             .iter()
@@ -64,7 +67,7 @@ impl ParquetEncoder {
         }
 
         let schema = schema_of(fields, &[]);
-        let (writer, factory) = open(output, &schema, properties)?;
+        let (writer, factory) = open(output, &schema, mapping, properties)?;
         let settings = key
             .is_none()
             .then(|| ColumnSettings::new(writer.schema_descr()));
@@ -74,6 +77,7 @@ impl ParquetEncoder {
             factory,
             settings,
             schema,
+            mapping: mapping.clone(),
             blocks: BlockBuffer::new(fields.len()),
             group: Vec::new(),
             group_rows: 0,
@@ -86,7 +90,8 @@ impl ParquetEncoder {
     pub fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) -> Result<(), EncodeError> {
         if let Some(settings) = &mut self.settings {
             settings.learn_from(earlier);
-            self.factory = open(std::io::sink(), &self.schema, settings.apply(properties()))?.1;
+            let properties = settings.apply(properties());
+            self.factory = open(std::io::sink(), &self.schema, &self.mapping, properties)?.1;
         }
         Ok(())
     }
@@ -160,7 +165,8 @@ impl ParquetEncoder {
             && settings.learn(self.groups, written.columns())
         {
             // The settings belong to the factory. Its writer is not used.
-            self.factory = open(std::io::sink(), &self.schema, settings.apply(properties()))?.1;
+            let properties = settings.apply(properties());
+            self.factory = open(std::io::sink(), &self.schema, &self.mapping, properties)?.1;
         }
         Ok(())
     }
@@ -196,10 +202,17 @@ pub(super) fn properties() -> WriterPropertiesBuilder {
 fn open<W: Write + Send>(
     output: W,
     schema: &SchemaRef,
+    mapping: &ColumnMapping,
     properties: WriterPropertiesBuilder,
 ) -> Result<(SerializedFileWriter<W>, ArrowRowGroupWriterFactory), ParquetError> {
     let mut options = ArrowWriterOptions::new().with_properties(properties.build());
-    if schema.fields().iter().any(|field| json::is_marked(field)) {
+    if mapping.mode != MappingMode::None {
+        // An embedded Arrow schema would have the logical names.
+        let physical = mapping.to_physical(&with_json_types(schema)?)?;
+        options = options
+            .with_parquet_schema(physical)
+            .with_skip_arrow_metadata(true);
+    } else if schema.fields().iter().any(|field| json::is_marked(field)) {
         options = options.with_parquet_schema(with_json_types(schema)?);
     }
     ArrowWriter::try_new_with_options(output, Arc::clone(schema), options)?.into_serialized_writer()

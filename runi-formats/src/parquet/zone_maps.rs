@@ -295,6 +295,7 @@ impl ParquetFile {
             Some(ColumnSource::Column(_)) => {
                 let root = layout.root_of(field);
                 let stored = root.and_then(|root| self.metadata.schema().fields().get(root));
+                let stored = stored.filter(|stored| !self.calendar.affects(stored.name()));
                 stored.map_or(Conversion::Other, |stored| {
                     Conversion::between(stored.data_type(), ty)
                 })

@@ -1,6 +1,6 @@
 //! Converts the columns of a file to the fields of the contract.
 
-use super::{SourceFields, parts};
+use super::{SourceFields, encodings, parts};
 use crate::convert::{ColumnCells, ParsedColumn};
 use crate::path_columns::ConstantColumn;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
@@ -290,8 +290,9 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
 /// Casts a column. Values that the type cannot represent exactly become null. Their rows are also
 /// returned. All NaNs become the canonical one.
 pub(crate) fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
+    let column = encodings::expand(column).map_err(cast_error())?;
     // Other NaNs could change in a cast, and would then count as lost.
-    let column = &canonical_nans(column).map_err(cast_error())?;
+    let column = &canonical_nans(&column).map_err(cast_error())?;
     if column.data_type() == ty {
         return Ok(ParsedColumn {
             array: Arc::clone(column),
@@ -304,7 +305,7 @@ pub(crate) fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedCol
             array: texts,
             failures: lost,
         } = cast_exactly(
-            column,
+            &encodings::variants_to_json(column).map_err(cast_error())?,
             json::stored(&Field::new("", ty.clone(), true)).data_type(),
         )?;
         let (out, invalid) = json::convert(&texts, ty).map_err(cast_error())?;

@@ -1,10 +1,13 @@
 //! Reads typed formats: Parquet, Arrow IPC and Delta tables. Their columns are cast to the types of
 //! the contract if it allows this.
 
+mod encodings;
 pub(crate) mod guard;
 pub(crate) mod layout;
 mod parts;
 
+pub(crate) use encodings::map_children;
+pub use encodings::with_variants_as_json;
 pub use guard::guarded;
 pub use layout::BatchLayout;
 pub use parts::aligned;
@@ -151,14 +154,14 @@ impl SourceFields {
 
         let Some(contract) = spec.contract else {
             let field = |field: &Arc<Field>| {
-                let ty =
-                    from_arrow(runi_io::json::restored(field).data_type()).ok_or_else(|| {
-                        bad(format!(
-                            "has the column `{}` with the unsupported type {}",
-                            field.name(),
-                            field.data_type()
-                        ))
-                    })?;
+                let restored = runi_io::json::restored(&with_variants_as_json(field));
+                let ty = from_arrow(restored.data_type()).ok_or_else(|| {
+                    bad(format!(
+                        "has the column `{}` with the unsupported type {}",
+                        field.name(),
+                        field.data_type()
+                    ))
+                })?;
                 Ok(Field::new(field.name(), to_arrow(&ty), true))
             };
             let fields = source
@@ -194,6 +197,10 @@ impl SourceFields {
         let mut structs = StructDrift::default();
         for (column, target) in source.fields().iter().zip(targets) {
             let Some(index) = target else { continue };
+            let column = match runi_io::json::has_json(schema.field(index).data_type()) {
+                true => &with_variants_as_json(column),
+                false => &**column,
+            };
             let stored = runi_io::json::stored(schema.field(index));
             let wanted = stored.data_type();
             // A contract must be able to read what it has written. A cell that does not fit is

@@ -13,6 +13,7 @@ use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::ConvertedType;
 use parquet::schema::types::SchemaDescriptor;
 use runi_formats::parquet::int96;
+use runi_formats::typed::{guarded, with_variants_as_json};
 use runi_io::StorageError;
 use runi_io::json;
 use runi_io::types::{from_arrow, to_arrow};
@@ -44,11 +45,14 @@ pub(super) fn read_schema(
     path: &Path,
 ) -> Result<(Contract, Vec<ConversionLoss>), ImportError> {
     let mut file = File::open(path).map_err(StorageError::io("read", path))?;
+    let name = path.to_string_lossy();
     let schema = if format == ImportFormat::Parquet {
-        ArrowReaderMetadata::load(&file, ArrowReaderOptions::new())
-            .and_then(int96::in_microseconds)
-            .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
-            .map_err(|error| ImportError::unreadable("parquet", error.to_string(), None))?
+        let load = || ArrowReaderMetadata::load(&file, ArrowReaderOptions::new());
+        guarded("sample", &name, || {
+            Ok(load().and_then(int96::in_microseconds))
+        })?
+        .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
+        .map_err(|error| ImportError::unreadable("parquet", error.to_string(), None))?
     } else {
         // The stream format does not begin with the magic bytes.
         let mut magic = [0_u8; 6];
@@ -63,18 +67,24 @@ pub(super) fn read_schema(
             ImportError::unreadable("arrow", error.to_string(), None)
         };
         let file = BufReader::new(file);
-        if is_file_format {
-            FileReader::try_new(file, None)
-                .map(|reader| reader.schema().as_ref().clone())
-                .map_err(invalid)?
-        } else {
-            StreamReader::try_new(file, None)
-                .map(|reader| reader.schema().as_ref().clone())
-                .map_err(invalid)?
-        }
+        let read = guarded("sample", &name, || {
+            Ok(match is_file_format {
+                true => FileReader::try_new(file, None).map(|reader| reader.schema()),
+                false => StreamReader::try_new(file, None).map(|reader| reader.schema()),
+            })
+        });
+        read?.map_err(invalid)?.as_ref().clone()
     };
 
-    Ok(from_schema(&schema))
+    let fields = schema
+        .fields()
+        .iter()
+        .map(|field| with_variants_as_json(field));
+    let fields: Vec<ArrowField> = fields.collect();
+    Ok(from_schema(&Schema::new_with_metadata(
+        fields,
+        schema.metadata,
+    )))
 }
 
 /// Marks the columns that have the logical type JSON, which the Parquet reader treats as plain

@@ -4,6 +4,7 @@ pub mod arrow;
 pub(crate) mod avro;
 mod bound;
 mod code;
+pub mod directory;
 #[cfg_attr(not(feature = "import-go"), path = "go_disabled.rs")]
 mod go;
 pub mod json_schema;

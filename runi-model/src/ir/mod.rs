@@ -42,8 +42,8 @@ pub use plugin::{
 };
 pub use resources::{DEFAULT_MEMORY, ResourceRequest, RunPriority};
 pub use shape::{
-    AmbiguousTime, ColumnLayout, DateOrder, FileOptions, FixedColumn, FixedWidth, UTF_8_SIG,
-    UTF_16, ValueNotation,
+    AmbiguousTime, ColumnLayout, DateOrder, FileOptions, FixedColumn, FixedWidth, TimeTravel,
+    UTF_8_SIG, UTF_16, ValueNotation,
 };
 pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
 pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamSink};

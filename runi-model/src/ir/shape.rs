@@ -28,6 +28,30 @@ pub struct FileOptions {
     /// The field that gets the modification time of the file.
     pub file_modified: Option<String>,
     pub notation: ValueNotation,
+    /// The version of a table that a source reads. `None` is the latest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<TimeTravel>,
+}
+
+/// Selects an earlier version of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TimeTravel {
+    Version(u64),
+    /// The latest version at this time, in milliseconds since 1970.
+    Timestamp(i64),
+}
+
+impl TimeTravel {
+    /// Parses an RFC 3339 timestamp, or a date, which means its start in UTC.
+    #[must_use]
+    pub fn parse_timestamp(text: &str) -> Option<Self> {
+        let time = match text.parse::<chrono::NaiveDate>() {
+            Ok(date) => date.and_time(chrono::NaiveTime::MIN).and_utc(),
+            Err(_) => chrono::DateTime::parse_from_rfc3339(text).ok()?.to_utc(),
+        };
+        Some(Self::Timestamp(time.timestamp_millis()))
+    }
 }
 
 /// How values are written as text.

@@ -14,11 +14,13 @@ use crate::render::text::{number, plural};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
+use runi_connectors::file_connectors;
 use runi_interop::discovery::{DiscoveredContracts, DiscoveryError, import_connection};
 use runi_interop::generate::{
     FileState, GenerateError, GenerationPlan, GenerationPlanError, GenerationTarget,
     drop_omitted_references, drop_unknown_references,
 };
+use runi_interop::import::directory::DatasetDirectory;
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::{ConversionLoss, ImportError, ImportedContracts};
 use runi_io::StorageError;
@@ -43,7 +45,7 @@ Examples:
   runi contract gen --sink sizes --out -
   runi contract gen --connection shop sales.orders")]
 pub(crate) struct ContractGenArgs {
-    /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default:
+    /// Files, Delta tables or partitioned directories to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default:
     /// all)
     #[arg(value_name = "SOURCE", required_unless_present_any = ["connection", "sink"])]
     pub sources: Vec<PathBuf>,
@@ -211,10 +213,23 @@ fn sensitive_names(
 
     let options = workspace::run_options(global, workspace, &workspace::root(global)?, &[]);
     for source in &args.sources {
-        if !global.directory().join(source).is_file() {
-            continue;
-        }
-        if let Ok(location) = workspace::data_location(global, &source.to_string_lossy(), None) {
+        let path = global.directory().join(source);
+        let location = match DatasetDirectory::detect(&path)? {
+            Some(directory) => {
+                let path = path
+                    .canonicalize()
+                    .map_err(CommandError::io("read", source))?;
+                Some(DataLocation::new(
+                    path.to_string_lossy(),
+                    directory.format(),
+                ))
+            }
+            None if path.is_file() => {
+                workspace::data_location(global, &source.to_string_lossy(), None).ok()
+            }
+            None => None,
+        };
+        if let Some(location) = location {
             names.extend(sensitive_columns(workspace, &location, None, &options)?);
         }
     }
@@ -403,6 +418,16 @@ fn import_source(
         return Ok(Some(
             database_tables::import_file(system, &path, name, options)?.imported,
         ));
+    }
+
+    if let Some(directory) = DatasetDirectory::detect(&path)? {
+        let input = ImportInput {
+            name,
+            bytes: &[],
+            path: Some(&path),
+            options,
+        };
+        return Ok(Some(directory.import(&input, &file_connectors())?));
     }
 
     let format = args.from.or_else(|| {

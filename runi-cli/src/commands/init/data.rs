@@ -5,6 +5,8 @@ use crate::cli::GlobalArgs;
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
+use runi_connectors::file_connectors;
+use runi_interop::import::directory::DatasetDirectory;
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::{annotate, contract_name, snake_case};
 use runi_lang::syntax::write;
@@ -22,6 +24,8 @@ struct SampledDataset {
     path: String,
     location: DataLocation,
     sample: PathBuf,
+    /// `None` for plain files.
+    directory: Option<DatasetDirectory>,
 }
 
 pub(super) fn infer(
@@ -96,9 +100,9 @@ pub(super) fn infer(
     })
 }
 
-/// The file, or all data files of a directory.
+/// The file or the dataset at `path`, or else all those in this directory.
 fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if !path.is_dir() {
+    if !path.is_dir() || DatasetDirectory::detect(path)?.is_some() {
         return Ok(vec![path.to_owned()]);
     }
     let entries = std::fs::read_dir(path)
@@ -110,13 +114,15 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
         path.file_name()
             .is_some_and(|name| name.to_string_lossy().starts_with("~$"))
     };
-    let mut files: Vec<PathBuf> = paths
-        .filter(|path| {
-            !is_lock(path)
-                && path.is_file()
-                && DataLocation::from_path(path.to_string_lossy()).is_some()
-        })
-        .collect();
+    let mut files = Vec::new();
+    for path in paths.filter(|path| !is_lock(path)) {
+        let is_data_file =
+            path.is_file() && DataLocation::from_path(path.to_string_lossy()).is_some();
+        if is_data_file || DatasetDirectory::detect(&path)?.is_some() {
+            files.push(path);
+        }
+    }
+
     files.sort();
     Ok(files)
 }
@@ -131,6 +137,18 @@ impl SampledDataset {
             .unwrap_or_else(|| absolute.clone())
             .to_string_lossy()
             .replace('\\', "/");
+
+        if let Some(directory) = DatasetDirectory::detect(file)? {
+            let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+            let path = path.trim_end_matches('/').to_owned();
+            return Ok(Self {
+                name: contract_name(&name),
+                location: DataLocation::new(&path, directory.format()),
+                path,
+                sample: absolute.clone(),
+                directory: Some(directory),
+            });
+        }
 
         let location = DataLocation::from_path(path.as_str()).ok_or_else(|| {
             CommandError::usage(format!(
@@ -161,6 +179,7 @@ impl SampledDataset {
             path,
             location,
             sample: absolute,
+            directory: None,
         })
     }
 
@@ -213,11 +232,14 @@ impl SampledDataset {
             path: Some(&self.sample),
             options: &options,
         };
-        let format = ImportFormat::guess(&name, &[]).ok_or_else(|| {
-            CommandError::usage(format!("the format of `{name}` cannot be detected"))
-        })?;
-
-        let mut imported = import(format, &input)?;
+        let mut imported = match (&self.directory, ImportFormat::guess(&name, &[])) {
+            (Some(directory), _) => directory.import(&input, &file_connectors())?,
+            (None, Some(format)) => import(format, &input)?,
+            (None, None) => {
+                let message = format!("the format of `{name}` cannot be detected");
+                return Err(CommandError::usage(message));
+            }
+        };
         imported
             .contracts
             .iter_mut()

@@ -206,7 +206,7 @@ fn a_table_gets_new_columns() {
 
 /// Spark notes a wider type in the log, and leaves the files as they are.
 #[test]
-fn a_table_widened_by_another_writer_is_read_but_not_written() {
+fn a_table_widened_by_another_writer_is_read_and_written() {
     let root = tempdir().unwrap();
     let location = delta("t");
     let batch =
@@ -244,16 +244,15 @@ fn a_table_widened_by_another_writer_is_read_but_not_written() {
     );
     assert_eq!(read.rows, [[Some("1".to_owned())], [Some("2".to_owned())]]);
     let wide = batch(Arc::new(Int64Array::from(vec![3])));
-    let error = open(&SinkSpec {
+    let spec = SinkSpec {
         schema: wide.schema(),
         ..appending(root.path(), &location)
-    })
-    .unwrap_err()
-    .to_string();
-    assert!(
-        error.contains("TypeWidening") && error.contains("write to a new table"),
-        "{error}"
-    );
+    };
+    write(&spec, &[wide]);
+
+    let options = ReadOptions::default();
+    let read = crate::source::read(root.path(), &location, Some(&contract), options);
+    assert_eq!(read.rows, ["1", "2", "3"].map(|id| [Some(id.to_owned())]));
 }
 
 #[test]
@@ -339,8 +338,8 @@ fn a_commit_in_the_log_is_valid_even_if_a_later_step_fails() {
     let first = table.join("_delta_log/00000000000000000000.json");
     let log = std::fs::read_to_string(&first).unwrap();
     let asking = log.replace(
-        "\"configuration\":{}",
-        "\"configuration\":{\"delta.checkpointInterval\":\"1\"}",
+        "\"configuration\":{",
+        "\"configuration\":{\"delta.checkpointInterval\":\"1\",",
     );
     assert_ne!(log, asking, "{log}");
     std::fs::write(&first, asking).unwrap();

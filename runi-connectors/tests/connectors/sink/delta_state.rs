@@ -463,14 +463,14 @@ fn the_protocol_of_a_table_restricts_its_writer() {
     assert!(rejection(day(1, "b")).contains("append-only"));
 
     change(json!({"protocol": {"minReaderVersion": 1, "minWriterVersion": 4}}));
-    assert!(rejection(day(3, "a")).contains("writer version 4"));
+    assert!(rejection(day(1, "b")).contains("append-only"));
 
     change(json!({"protocol": {
         "minReaderVersion": 1,
         "minWriterVersion": 7,
-        "writerFeatures": ["appendOnly", "changeDataFeed"],
+        "writerFeatures": ["appendOnly", "icebergCompatV1"],
     }}));
-    assert!(rejection(day(3, "a")).contains("`changeDataFeed`"));
+    assert!(rejection(day(3, "a")).contains("`icebergCompatV1`"));
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn a_wrong_vector_is_an_error() {
         (
             30,
             vector("p", "file:///etc/passwd", 6),
-            "has an absolute path",
+            "is outside of the table",
         ),
     ] {
         let failed = read(rows, 10, &vector).unwrap_err();

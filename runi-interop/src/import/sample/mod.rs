@@ -22,12 +22,13 @@ use ::arrow::util::display::{ArrayFormatter, FormatOptions};
 use detect::{CellNormalizer, DetectedFormat};
 use profile::ValueProfile;
 use runi_formats::open_files;
+use runi_io::connector::Connectors;
 use runi_io::source::local::list_files;
-use runi_io::source::{DecodedBatch, ReadOptions, SourceSpec};
+use runi_io::source::{DecodedBatch, OpenSource, ReadOptions, SourceSpec};
 use runi_io::types::from_arrow;
 use runi_io::{StorageError, canonical};
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
-use runi_model::ir::ValueNotation;
+use runi_model::ir::{DataLocation, StorageFormat, ValueNotation};
 use runi_model::types::DataType;
 use std::path::Path;
 
@@ -80,7 +81,7 @@ pub(super) fn import(
     let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
     let mut sample = match format {
         ImportFormat::Json => json::read(path, &detected.location.shape, limit)?,
-        _ => read_with_engine(format, &full, &detected, limit)?,
+        _ => read_file(format, &full, &detected, limit)?,
     };
 
     let arguments = detect::arguments(&detected.location);
@@ -89,48 +90,88 @@ pub(super) fn import(
     );
     sample.remarks.extend(detected.remarks);
 
-    let stem = path
-        .file_name()
-        .map(|name| name.to_string_lossy().into_owned())
-        .unwrap_or_default();
-    let stem = stem
-        .split('.')
-        .find(|part| !part.is_empty())
-        .unwrap_or("sample");
     select_contracts(
         format.name(),
         ImportedContracts {
             arguments,
-            ..guess::guess(sample, &names::contract_name(stem), input)
+            ..guess::guess(sample, &contract_name(path), input)
         },
         input.options,
     )
 }
 
+/// Reads the latest version of a Delta table, and guesses a contract.
+pub(super) fn import_table(
+    path: &Path,
+    input: &ImportInput<'_>,
+    connectors: &Connectors,
+) -> Result<ImportedContracts, ImportError> {
+    let full = path
+        .canonicalize()
+        .map_err(StorageError::io("read", path))?;
+    let detected = DetectedFormat {
+        location: DataLocation::new(full.to_string_lossy(), StorageFormat::Delta),
+        columns: None,
+        rewrites: Vec::new(),
+        remarks: Vec::new(),
+    };
+
+    let root = full.parent().unwrap_or(&full);
+    let spec = SourceSpec::of("sample", &detected.location, None, root);
+    let source = connectors.read(&spec, &ReadOptions::default())?;
+    let limit = input.options.rows.unwrap_or(u64::MAX);
+    let declared = arrow::from_schema(&source.schema);
+    let sample = read_rows(source, Some(declared), &detected, limit)?;
+
+    Ok(guess::guess(sample, &contract_name(&full), input))
+}
+
+/// The name of a contract for a file or a directory.
+pub(super) fn contract_name(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let stem = name.split('.').find(|part| !part.is_empty());
+    names::contract_name(stem.unwrap_or("sample"))
+}
+
 /// Reads a sample with the readers of the engine.
-fn read_with_engine(
+fn read_file(
     format: ImportFormat,
     full: &Path,
     detected: &DetectedFormat,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
-    let (mut sample, location) = (SampleStatistics::default(), &detected.location);
     let has_schema = matches!(format, ImportFormat::Parquet | ImportFormat::Arrow);
-    if has_schema {
-        let (declared, losses) = arrow::read_schema(format, full)?;
-        sample.declared = Some(declared);
-        sample.losses = losses;
-    }
+    let declared = has_schema
+        .then(|| arrow::read_schema(format, full))
+        .transpose()?;
 
-    let contract = sample.declared.as_ref().map(without_rules);
+    let contract = declared
+        .as_ref()
+        .map(|(contract, _)| without_rules(contract));
     let root = full.parent().unwrap_or(full);
     let spec = SourceSpec::of(
         "sample",
-        location,
+        &detected.location,
         contract.as_ref().or(detected.columns.as_ref()),
         root,
     );
     let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
+    read_rows(source, declared, detected, limit)
+}
+
+/// `declared` is the contract from the schema of the source, if it has one.
+fn read_rows(
+    source: OpenSource,
+    declared: Option<(Contract, Vec<ConversionLoss>)>,
+    detected: &DetectedFormat,
+    limit: u64,
+) -> Result<SampleStatistics, ImportError> {
+    let (mut sample, location) = (SampleStatistics::default(), &detected.location);
+    let (format, has_schema) = (&location.format, declared.is_some());
+    if let Some((contract, losses)) = declared {
+        (sample.declared, sample.losses) = (Some(contract), losses);
+    }
+
     if source.schema.fields().len() > MAX_FIELDS {
         return Err(ImportError::too_large(
             format.name(),

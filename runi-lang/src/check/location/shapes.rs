@@ -7,7 +7,7 @@ use encoding_rs::{Encoding, UTF_8};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{
     AmbiguousTime, CellRange, DataLocation, DateOrder, FileOptions, FixedColumn, FixedWidth,
-    MergedCells, SheetOptions, StorageFormat, UTF_8_SIG, UTF_16, ValueNotation,
+    MergedCells, SheetOptions, StorageFormat, TimeTravel, UTF_8_SIG, UTF_16, ValueNotation,
 };
 
 const FILE: &[&str] = &["filename", "file_modified"];
@@ -35,6 +35,7 @@ pub(super) fn names(kind: EndpointKind, ty: &str) -> Vec<&'static str> {
         (EndpointKind::Source, "json") => &[&["encoding", "root"], TIMES, FILE],
         (EndpointKind::Source, "spreadsheet") => &[NUMBERS, TIMES, FILE],
         (EndpointKind::Source, "parquet" | "arrow") => &[FILE],
+        (EndpointKind::Source, "delta") => &[&["version", "timestamp"]],
         _ => &[],
     };
     groups.concat()
@@ -51,6 +52,8 @@ pub(super) fn equivalent_argument(foreign: &str) -> Option<&'static str> {
         "colspecs" => "columns",
         "charset" => "encoding",
         "include_file_paths" => "filename",
+        "versionAsOf" => "version",
+        "timestampAsOf" => "timestamp",
         _ => return None,
     })
 }
@@ -219,6 +222,13 @@ impl EndpointArguments<'_, '_> {
         }
 
         self.values = all;
+        for key in ["since", "stream"] {
+            if shape.as_of.is_some() && self.values.contains_key(key) {
+                let message = format!("`{key}=` needs the latest version of the table");
+                self.report_at(key, message, "remove it, or `version=` and `timestamp=`");
+            }
+        }
+
         DataLocation {
             shape: Box::new(shape),
             ..location
@@ -260,7 +270,21 @@ impl EndpointArguments<'_, '_> {
                 .unwrap_or(0),
             root: self.parsed("root", roots, root),
             notation: self.notation(),
+            as_of: self.as_of(),
         }
+    }
+
+    fn as_of(&mut self) -> Option<TimeTravel> {
+        let versions = "write a number that `runi table history` lists";
+        let version = self.parsed("version", versions, |text| text.parse().ok());
+        let times = "write a date, or a time with its offset: `\"2026-01-31T12:00:00Z\"`";
+        let timestamp = self.parsed("timestamp", times, TimeTravel::parse_timestamp);
+
+        if version.is_some() && timestamp.is_some() {
+            let message = "`version=` and `timestamp=` cannot be combined".to_owned();
+            self.report_at("timestamp", message, "remove one of them");
+        }
+        version.map(TimeTravel::Version).or(timestamp)
     }
 
     fn notation(&mut self) -> ValueNotation {

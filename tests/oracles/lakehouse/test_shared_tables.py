@@ -1,0 +1,352 @@
+"""Runi reads and writes Delta tables that delta-rs has created, with the features of their owner."""
+
+import json
+import time
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable, write_deltalake
+from pyarrow import parquet
+
+from support.workspace import Workspace, delta
+
+pytestmark = pytest.mark.fast
+
+ROW = "Contract: Row\n  @key(id)\n\n  id  int64  @required\n  v  string\n"
+MAPPED = {"delta.columnMapping.mode": "name"}
+
+
+class SharedTable(Workspace):
+    """A workspace that loads JSON rows into the table `t`, and copies that table."""
+
+    def __init__(self, runi, root):
+        files = {"Runi.toml": '[workspace]\nname = "shared"\n'}
+        super().__init__(runi, root, files | {"contracts/row.contract": ROW})
+        self.path = self.root / "t"
+
+    def create(self, rows, schema=None, **options):
+        write_deltalake(self.path, pyarrow.Table.from_pylist(rows, schema), **options)
+        return DeltaTable(self.path)
+
+    def scenario(self, source, sink, step=""):
+        text = f"Feature: F\n\nScenario: S\n  @source({source}) as s\n{step}  @sink({sink})\n"
+        self.write("features/f.dsl", text)
+
+    def load(self, rows, options="mode=append", exit=0):
+        self.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+        self.scenario(
+            'type=json, path="in.jsonl", contract=Row',
+            f'type=delta, path="t", contract=Row, {options}',
+        )
+        # An append to a table with the rows of another writer must be confirmed once.
+        is_loaded = (self.path / "_delta_log/_runi").exists()
+        adopt = ["s", "--adopt"] if "append" in options and not is_loaded else []
+        return self.run("run", *adopt, exit=exit)
+
+    def rejects(self, rows, options="mode=append"):
+        before = self.log()
+        output = self.load(rows, options, exit=None)
+        assert self.process.returncode != 0, output
+        assert self.log() == before
+        return " ".join(output.replace("│", " ").split())
+
+    def source_rows(self, options="", step=""):
+        source = f'type=delta, path="t", contract=Row{options}'
+        self.scenario(source, 'type=parquet, path="copy.parquet"', step)
+        self.run("run", "--force")
+        return by_id(parquet.read_table(self.root / "copy.parquet"))
+
+    def rows(self):
+        return by_id(delta(self.path))
+
+    def log(self):
+        entries = sorted((self.path / "_delta_log").glob("*.json"))
+        return [list(map(json.loads, it.read_text().splitlines())) for it in entries]
+
+    def latest(self, kind):
+        return [it[kind] for entry in self.log() for it in entry if kind in it][-1]
+
+    def commit_actions(self, *actions):
+        name = f"t/_delta_log/{len(self.log()):020}.json"
+        self.write(name, "\n".join(map(json.dumps, actions)))
+
+    def alter_columns(self, change):
+        metadata = self.latest("metaData")
+        schema = json.loads(metadata["schemaString"])
+        change(schema["fields"], metadata["configuration"])
+        metadata["schemaString"] = json.dumps(schema)
+        self.commit_actions({"metaData": metadata})
+
+    def require_features(self, *features, properties=None):
+        protocol = {"minReaderVersion": 1, "minWriterVersion": 7}
+        metadata = self.latest("metaData")
+        metadata["configuration"] |= properties or {}
+        self.commit_actions(
+            {"protocol": protocol | {"writerFeatures": features}},
+            {"metaData": metadata},
+        )
+
+
+def by_id(table):
+    return sorted(table.to_pylist(), key=lambda row: row["id"])
+
+
+def rows(*values, start=1):
+    return [{"id": id, "v": v} for id, v in enumerate(values, start)]
+
+
+@pytest.fixture
+def table(runi, tmp_path):
+    return SharedTable(runi, tmp_path)
+
+
+@pytest.mark.parametrize("mode", ["name", "id"])
+@pytest.mark.parametrize("partition", [None, "v"])
+def test_a_mapped_table_is_read_merged_and_compacted(table, mode, partition):
+    mapping = {"delta.columnMapping.mode": mode}
+    table.create(rows("a", "b"), configuration=mapping, partition_by=partition)
+    options = ", partition=v" if partition else ""
+    assert table.source_rows() == rows("a", "b")
+
+    table.load(rows("x", "a", start=2), "mode=merge" + options)
+    table.run("table", "compact", "t", "--yes")
+
+    assert table.rows() == rows("a", "x", "a")
+    step = "  @do select * from s where id > 1 and v = 'a'\n"
+    assert table.source_rows(step=step) == rows("a", start=3)
+
+
+def test_a_mapped_table_gets_deletion_vectors(table):
+    table.create(rows(*"abcdefgh"), configuration=MAPPED)
+
+    table.load(rows("x", start=2), "mode=merge, deletion_vectors=true")
+
+    assert any("deletionVector" in it.get("add", {}) for it in table.log()[1])
+    assert table.rows() == table.source_rows() == rows(*"axcdefgh")
+
+
+def test_a_mapped_table_gains_columns_and_nested_fields(table):
+    first = {"id": 1, "v": "a", "items": [{"n": 1}]}
+    table.create([first], configuration=MAPPED)
+    fields = "  items  list<struct<n: int64, at: timestamp>>\n  w  string\n"
+    table.write("contracts/row.contract", ROW + fields)
+
+    table.load([{"id": 2, "v": "b", "items": [{"n": 2, "at": None}], "w": "new"}])
+
+    expected = [
+        {"id": 1, "v": "a", "items": [{"n": 1, "at": None}], "w": None},
+        {"id": 2, "v": "b", "items": [{"n": 2, "at": None}], "w": "new"},
+    ]
+    assert table.rows() == table.source_rows() == expected
+    properties = table.latest("metaData")["configuration"]
+    assert properties["delta.columnMapping.maxColumnId"] == "6"
+    features = table.latest("protocol")["readerFeatures"]
+    assert features == ["columnMapping", "timestampNtz"]
+
+
+def test_a_dropped_column_does_not_return_under_its_name(table):
+    table.create(rows("old"))
+    table.commit_actions({"protocol": {"minReaderVersion": 2, "minWriterVersion": 5}})
+
+    def replace_v(fields, properties):
+        properties |= MAPPED | {"delta.columnMapping.maxColumnId": "3"}
+        for field, id, name in zip(fields, (1, 3), ("id", "col-3"), strict=True):
+            field["metadata"] = {
+                "delta.columnMapping.id": id,
+                "delta.columnMapping.physicalName": name,
+            }
+
+    table.alter_columns(replace_v)
+
+    assert table.source_rows() == rows(None)
+    table.load(rows("new", start=2), "mode=merge")
+    assert table.rows() == rows(None, "new")
+
+
+def test_the_log_of_a_mapped_table_has_no_sensitive_bounds(table):
+    table.create(rows("a"), configuration=MAPPED)
+    contract = ROW.replace("string", "string  @pii(email) @access(support)")
+    table.write("contracts/row.contract", contract)
+
+    table.load(rows("ann@example.com", start=2))
+
+    statistics = json.loads(table.latest("add")["stats"])
+    assert list(statistics["minValues"].values()) == [2]
+
+
+def test_names_in_data_files_match_in_any_case(table):
+    [name] = table.create(rows("a", "b")).file_uris()
+    parquet.write_table(parquet.read_table(name).rename_columns(["ID", "V"]), name)
+    file = table.latest("add")
+    size = (table.path / file["path"]).stat().st_size
+    table.commit_actions({"add": file | {"size": size}})
+    assert table.source_rows() == rows("a", "b")
+
+    table.load(rows("x", start=2), "mode=merge")
+
+    assert table.rows() == rows("a", "x")
+
+
+def test_absolute_paths_are_followed_only_inside_the_table(table, tmp_path):
+    table.create(rows("a", "b"))
+    entry = "t/_delta_log/00000000000000000000.json"
+    original, name = table.read(entry), table.latest("add")["path"]
+
+    table.write(entry, original.replace(name, (tmp_path / name).as_uri()))
+    assert "outside" in table.rejects(rows("x", start=2), "mode=merge")
+
+    table.write(entry, original.replace(name, (table.path / name).as_uri()))
+    assert table.source_rows() == rows("a", "b")
+    table.load(rows("x", start=2), "mode=merge")
+    assert table.rows() == rows("a", "x")
+
+
+def test_time_travel(table):
+    table.create(rows("a"))
+    time.sleep(1.1)
+    between = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    table.create(rows("b"), mode="overwrite")
+
+    assert table.source_rows(", version=0") == rows("a")
+    assert table.source_rows(", version=1") == rows("b")
+    assert table.source_rows(f', timestamp="{between}"') == rows("a")
+    for missing in ("version=2", 'timestamp="2001-01-01"'):
+        with pytest.raises(AssertionError, match="no such version"):
+            table.source_rows(f", {missing}")
+    with pytest.raises(AssertionError, match="needs the latest version"):
+        table.source_rows(", version=0, since=last")
+
+
+@pytest.mark.parametrize("mode", ["append", "merge", "overwrite"])
+def test_not_null_and_comments_are_kept(table, mode):
+    v = pyarrow.field("v", pyarrow.string(), False, {"comment": "the owner's"})
+    schema = table.create(rows("a"), pyarrow.schema([("id", "int64"), v])).schema()
+
+    assert "NOT NULL" in table.rejects(rows("b", None, start=2), f"mode={mode}")
+    table.load(rows("b", start=2), f"mode={mode}")
+    assert DeltaTable(table.path).schema() == schema
+
+    table.write("contracts/row.contract", ROW.replace("  v  string\n", ""))
+    assert "does not write it" in table.rejects([{"id": 3}], f"mode={mode}")
+
+
+def test_a_nested_not_null_is_kept(table):
+    point = pyarrow.struct([pyarrow.field("x", pyarrow.int64(), False)])
+    schema = pyarrow.schema([("id", "int64"), ("v", pyarrow.list_(point))])
+    table.create(rows([{"x": 1}]), schema)
+    table.write(
+        "contracts/row.contract", ROW.replace("string", "list<struct<x: int64>>")
+    )
+
+    assert "NOT NULL" in table.rejects(rows([{"x": None}], start=2))
+    table.load(rows(None, [None, {"x": 3}], start=2))
+
+    assert table.source_rows() == rows([{"x": 1}], None, [None, {"x": 3}])
+
+
+@pytest.mark.parametrize(
+    ("constraint", "invalid"),
+    [
+        ("id < 10", {"id": 10, "v": "a"}),
+        ("length(v) = 1", {"id": 2, "v": None}),
+        ('`V` in ("a", "b") and not ID <=> 3', {"id": 3, "v": "b"}),
+    ],
+)
+def test_check_constraints_are_enforced(table, constraint, invalid):
+    table.create(rows("a"))
+    properties = {"delta.constraints.rule": constraint}
+    table.require_features("checkConstraints", properties=properties)
+
+    assert "violates the constraint `rule`" in table.rejects([invalid])
+    table.load(rows("b", start=2))
+
+    assert table.rows() == rows("a", "b")
+
+
+def test_a_constraint_with_another_meaning_in_spark_is_not_guessed(table):
+    table.create(rows("a"))
+    properties = {"delta.constraints.half": "id / 2 <= 1"}
+    table.require_features("checkConstraints", properties=properties)
+
+    assert "cannot be checked" in table.rejects(rows("c", start=3))
+
+
+def test_a_generated_column_must_have_its_value(table):
+    table.create(rows("A"))
+    table.require_features("generatedColumns")
+    expression = {"delta.generationExpression": "case when id = 1 then 'A' end"}
+    table.alter_columns(lambda fields, _: fields[1].update(metadata=expression))
+
+    assert "generated column `v`" in table.rejects(rows("B", start=2))
+    table.load(rows(None, start=2))
+
+
+def test_appends_appear_in_the_change_feed(table):
+    table.create(rows("a"), configuration={"delta.enableChangeDataFeed": "true"})
+
+    assert "changeDataFeed" in table.rejects(rows("b"), "mode=merge")
+    table.load(rows("b", start=2))
+
+    changes = pyarrow.table(DeltaTable(table.path).load_cdf(starting_version=1))
+    changes = changes.select(["id", "v", "_change_type"]).to_pylist()
+    assert changes == [{"id": 2, "v": "b", "_change_type": "insert"}]
+
+
+def test_commit_timestamps_rise_whatever_the_clock_says(table):
+    table.create(rows("a"))
+    future = 4_000_000_000_000
+    properties = {
+        "delta.enableInCommitTimestamps": "true",
+        "delta.inCommitTimestampEnablementVersion": "1",
+        "delta.inCommitTimestampEnablementTimestamp": str(future),
+    }
+    features = ["domainMetadata", "inCommitTimestamp"]
+    table.require_features(*features, properties=properties)
+    entry = "t/_delta_log/00000000000000000001.json"
+    info = json.dumps({"commitInfo": {"inCommitTimestamp": future}})
+    table.write(entry, f"{info}\n{table.read(entry)}")
+
+    table.load(rows("b", start=2))
+
+    assert table.log()[2][0]["commitInfo"]["inCommitTimestamp"] == future + 1
+    assert table.source_rows(', timestamp="2090-01-01"') == rows("a")
+
+
+def test_an_unsupported_feature_is_named(table):
+    table.create(rows("a"))
+    table.require_features("domainMetadata", "fromTheFuture", "rowTracking")
+
+    assert "`fromTheFuture`, `rowTracking`" in table.rejects(rows("b", start=2))
+
+
+def test_an_append_only_table_is_neither_erased_nor_restored(table):
+    table.create(rows("a"), configuration={"delta.appendOnly": "true"})
+    table.load(rows("b", start=2))
+
+    for command in ("privacy erase Row.id=1 --yes", "table restore t --to 0 --yes"):
+        output = table.run(*command.split(), exit=None)
+        assert table.process.returncode != 0 and "append-only" in output, output
+
+    assert table.rows() == rows("a", "b")
+
+
+def test_a_mapped_table_is_erased(table):
+    table.create(rows("forget me", "b"), configuration=MAPPED)
+    table.load(rows("c", start=3))
+
+    table.run("privacy", "erase", "Row.id=1", "--yes")
+
+    assert table.rows() == rows("b", "c", start=2)
+    files = [parquet.read_table(it) for it in table.path.rglob("*.parquet")]
+    assert not any("forget me" in str(file.to_pylist()) for file in files)
+
+
+def test_init_takes_a_table_for_one_source(table):
+    table.create(rows("old"), configuration=MAPPED)
+    table.create(rows("new"), mode="overwrite")
+
+    table.run("init", "new", "--from", "t")
+    table.run("-C", "new", "run")
+
+    assert by_id(parquet.read_table(table.root / "new/out/t.parquet")) == rows("new")
+    assert "id" in table.stdout("contract", "gen", "t", "--out", "-")
