@@ -26,6 +26,8 @@ pub struct AgentOptions {
     pub name: String,
     /// The `runi` executable that is started for each slice.
     pub program: PathBuf,
+    /// The directories with the ADBC drivers that the operator has installed.
+    pub driver_directories: Vec<PathBuf>,
     /// The agent's working directory.
     pub directory: PathBuf,
     /// The data directories that scenarios can use.

@@ -59,6 +59,7 @@ impl Agent {
                 writable: false,
             }],
             hidden: Vec::new(),
+            drivers: Vec::new(),
             mount_point: self.options.directory.join("root"),
             groups: groups.paths.clone(),
             hostname: "build".to_owned(),

@@ -22,7 +22,7 @@ use runi_api::v1::{
 use runi_http::RetryPolicy;
 use runi_model::data_directory::{available_to, working_directory};
 use runi_model::interval::Interval;
-use runi_model::ir::Pipeline;
+use runi_model::ir::{Pipeline, StorageFormat};
 use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
 use runi_telemetry::{EnvironmentOutputs, WorkSummary};
 use std::collections::BTreeMap;
@@ -251,6 +251,9 @@ async fn execute(
     let mut slice = slice(agent, start, run, archive, mount_plan, &limits, socket);
     slice.arguments.extend(out_of_reach);
     slice.groups.clone_from(&groups.paths);
+    if pipelines.iter().any(needs_driver) {
+        slice.drivers.clone_from(&agent.options.driver_directories);
+    }
     mount_step_sockets(&mut slice, steps);
     if let Some(peers) = &peers {
         peers.attach(&mut slice);
@@ -302,6 +305,16 @@ async fn execute(
         end.with_job_report(&output)
     } else {
         end
+    })
+}
+
+/// Whether a scenario reads or writes through an ADBC driver.
+fn needs_driver(pipeline: &Pipeline) -> bool {
+    let sources = pipeline.sources().map(|(_, source)| &source.location);
+    let sinks = pipeline.sinks.iter().map(|sink| &sink.location);
+
+    sources.chain(sinks).any(|location| {
+        matches!(location.format, StorageFormat::Database { system, .. } if system.needs_driver())
     })
 }
 
@@ -377,6 +390,10 @@ pub(crate) async fn spawn(
         .arg("slice")
         .env_clear()
         .env("XDG_STATE_HOME", STATE)
+        .env(
+            "ADBC_DRIVER_PATH",
+            std::env::join_paths(&slice.drivers).unwrap_or_default(),
+        )
         .envs(
             ["AWS_WEB_IDENTITY_TOKEN_FILE", "AZURE_FEDERATED_TOKEN_FILE"].map(|name| (name, TOKEN)),
         )
@@ -562,6 +579,7 @@ pub(crate) fn slice(
         root: mount_plan.root,
         mounts,
         hidden: mount_plan.hidden,
+        drivers: Vec::new(),
         mount_point: agent.options.directory.join("root"),
         groups: Vec::new(),
         hostname: run.scenario.chars().take(63).collect(),

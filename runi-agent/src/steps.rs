@@ -56,6 +56,7 @@ impl StepSlice {
             root: SPILLS.into(),
             mounts: vec![spills(run, &agent.options.data)?],
             hidden: Vec::new(),
+            drivers: Vec::new(),
             mount_point: agent.options.directory.join("root"),
             groups: groups.paths.clone(),
             hostname: run.scenario.chars().take(63).collect(),

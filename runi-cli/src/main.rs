@@ -31,6 +31,7 @@ mod topics;
 mod workspace;
 
 use error::Exit;
+use runi_connectors::adbc;
 use slice::SliceRequest;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -48,10 +49,14 @@ const STACK_SIZE: usize = 64 << 20;
 fn main() -> ExitCode {
     resource_limits::raise_open_file_limit();
 
+    let first_argument = std::env::args_os().nth(1).unwrap_or_default();
+    if first_argument == adbc::HOST_ARGUMENT {
+        let served = adbc::serve(std::io::stdin(), std::io::stdout());
+        return served.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+
     // Enter the slice before any thread starts, because isolation requires a single thread.
-    let is_slice = std::env::args_os()
-        .nth(1)
-        .is_some_and(|name| name == "slice");
+    let is_slice = first_argument == "slice";
     let slice = match is_slice.then(node::enter_slice).transpose() {
         Ok(slice) => slice,
         Err(exit) => return exit,

@@ -8,6 +8,7 @@ use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone};
+use runi_connectors::adbc::DriverHost;
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
 use runi_io::connector::{Connectors, OutputRedirect};
@@ -243,8 +244,18 @@ pub(crate) fn connector_settings(
             .iter()
             .map(|installed| Arc::clone(&installed.plugin))
             .collect(),
+        // A slice cannot start programs, and its agent already survives its crash.
+        driver_host: match global.slice {
+            Some(_) => DriverHost::InProcess,
+            None => driver_host(),
+        },
         secrets: Arc::new(move |reference| secret(&global, &environment, reference)),
     }
+}
+
+/// Loads ADBC drivers in child processes of this program.
+pub(crate) fn driver_host() -> DriverHost {
+    std::env::current_exe().map_or(DriverHost::InProcess, DriverHost::Program)
 }
 
 /// The absolute path of a local data file or table directory that an argument names.
@@ -280,10 +291,11 @@ pub(crate) fn data_location(
     };
 
     match (location.format, key) {
-        (StorageFormat::Parquet { .. }, key) => Ok(DataLocation::new(
+        (StorageFormat::Parquet { compression, .. }, key) => Ok(DataLocation::new(
             location.path,
             StorageFormat::Parquet {
                 encryption_key: key.cloned(),
+                compression,
             },
         )),
         (format, None) => Ok(DataLocation::new(location.path, format)),

@@ -1,5 +1,5 @@
 //! The built-in connectors: local files, object stores, Delta Lake, PostgreSQL, other SQL
-//! databases, Kafka, and plugins.
+//! databases, ADBC drivers, HTTP APIs, Kafka, and plugins.
 //!
 //! Each connector is one module that implements the traits in [`runi_io::connector`]. This crate
 //! does not depend on DataFusion, and the engine does not depend on this crate: an application
@@ -19,8 +19,10 @@
 //! # Ok::<(), runi_io::StorageError>(())
 //! ```
 
+pub mod adbc;
 mod common;
 pub mod delta;
+mod http;
 #[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
 pub mod kafka;
 mod local;

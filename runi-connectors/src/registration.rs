@@ -1,6 +1,7 @@
 //! The built-in connectors.
 
 use crate::DatabaseLogin;
+use crate::adbc::{self, AdbcSettings, DriverHost};
 use crate::delta::connector::DeltaConnector;
 use crate::kafka::{KafkaConnector, KafkaLogin};
 use crate::local::LocalConnector;
@@ -46,9 +47,19 @@ pub fn all_connectors(settings: &ConnectorSettings) -> Connectors {
 
     file_connectors_with(&settings.object_stores())
         .with(settings.plugin_connectors().into())
+        .with(crate::http::connector(
+            settings.root.clone(),
+            Arc::clone(&secrets),
+        ))
         .with(settings.postgres().into())
         .with(settings.kafka().into())
         .with(settings.databases().into())
+        .with(adbc::connector(AdbcSettings {
+            logins: settings.connections.clone(),
+            secrets: settings.passwords(),
+            root: settings.root.clone(),
+            host: settings.driver_host.clone(),
+        }))
         .with_secrets(&settings.root, move |reference| secrets(reference))
 }
 
@@ -68,6 +79,7 @@ pub struct ConnectorSettings {
     pub stores: BTreeMap<String, String>,
     pub plugins: Vec<Arc<Plugin>>,
     pub secrets: SecretResolver,
+    pub driver_host: DriverHost,
 }
 
 impl ConnectorSettings {
@@ -81,6 +93,7 @@ impl ConnectorSettings {
             stores: BTreeMap::new(),
             plugins: Vec::new(),
             secrets: Arc::new(|_: &str| None),
+            driver_host: DriverHost::default(),
         }
     }
 
@@ -109,6 +122,7 @@ impl ConnectorSettings {
             self.connections.clone(),
             self.passwords(),
             self.root.clone(),
+            self.driver_host.clone(),
         )
     }
 

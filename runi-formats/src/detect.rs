@@ -55,11 +55,7 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
         "is an SQLite database",
         "read it with `type=sqlite` and `table=`",
     ),
-    (
-        b"Obj\x01",
-        "is an Avro file",
-        "convert it to Parquet or JSON lines",
-    ),
+    (b"Obj\x01", "is an Avro file", "read it with `type=avro`"),
     (b"ORC", "is an ORC file", "convert it to Parquet"),
     (
         b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1",

@@ -1,5 +1,5 @@
-//! File formats: CSV, JSON, Parquet, Arrow IPC, fixed-width text, spreadsheets, PostgreSQL's binary
-//! `COPY` format, and plugin-defined formats.
+//! File formats: CSV, JSON, Parquet, Arrow IPC, Avro, fixed-width text, spreadsheets, PostgreSQL's
+//! binary `COPY` format, and plugin-defined formats.
 //!
 //! [`open_files`] decodes files into batches with the types of a contract, wherever a connector
 //! found them. [`FormatWriter`] encodes batches; the same rows give the same bytes however they are
@@ -24,6 +24,7 @@
 //! # Ok::<(), runi_io::StorageError>(())
 //! ```
 
+pub mod avro;
 mod concatenate;
 pub mod convert;
 mod csv;
@@ -44,6 +45,7 @@ pub mod sheet;
 mod struct_drift;
 pub mod text;
 pub mod typed;
+pub mod uuids;
 mod writer;
 
 pub use open::open_files;

@@ -61,6 +61,7 @@ fn open_format(
         StorageFormat::Json { .. } => crate::json::read::open(spec, files, options),
         StorageFormat::Parquet { .. } => crate::parquet::read::open(spec, files, options),
         StorageFormat::Arrow => crate::ipc::read::open(spec, files, options),
+        StorageFormat::Avro => crate::avro::open(spec, files, options),
         StorageFormat::Plugin(used) => crate::plugin::read::open_files(spec, used, files, options),
         _ => Err(StorageError::Other {
             context: format!("cannot open source `{}`", spec.name),

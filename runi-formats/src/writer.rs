@@ -165,7 +165,7 @@ impl FileEncoding {
     /// Maps a schema to the types that the format stores.
     pub fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
-            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {
+            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) | StorageFormat::Avro => {
                 columns::plain_fields(schema)
             }
             StorageFormat::Csv(_) | StorageFormat::Json { .. } | StorageFormat::Kafka(_) => {
@@ -187,9 +187,20 @@ impl FileEncoding {
         let compressed = |output, compression: Compression| {
             CompressedOutput::new(output, compression.resolve(&self.location.path))
         };
+        let parquet = |output, compression| {
+            let key = self.key.as_ref();
+            ParquetEncoder::new(
+                output,
+                fields,
+                &self.metadata,
+                key,
+                &self.mapping,
+                compression,
+            )
+        };
 
         Ok(match &self.location.format {
-            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {
+            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) | StorageFormat::Avro => {
                 return Err(EncodeError::Unsupported(
                     "Runi only reads this format; write CSV instead".to_owned(),
                 ));
@@ -206,15 +217,8 @@ impl FileEncoding {
             StorageFormat::Json { compression } => {
                 Box::new(JsonEncoder::new(compressed(output, *compression)?, fields))
             }
-            StorageFormat::Parquet { .. } | StorageFormat::Database { .. } => {
-                Box::new(ParquetEncoder::new(
-                    output,
-                    fields,
-                    &self.metadata,
-                    self.key.as_ref(),
-                    &self.mapping,
-                )?)
-            }
+            StorageFormat::Parquet { compression, .. } => Box::new(parquet(output, *compression)?),
+            StorageFormat::Database { .. } => Box::new(parquet(output, Compression::Auto)?),
             StorageFormat::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
             StorageFormat::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
             StorageFormat::Plugin(used) => Box::new(crate::plugin::write::PluginEncoder::new(

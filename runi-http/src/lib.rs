@@ -20,10 +20,12 @@
 //! ```
 
 mod client;
+mod link;
 pub mod oidc;
 mod retry;
 mod webhook;
 
 pub use client::{ClientBuilder, is_loopback, root_certificates};
+pub use link::next_link;
 pub use retry::{AttemptError, Backoff, RetryPolicy, retry_after};
 pub use webhook::{WebhookError, post_webhook};

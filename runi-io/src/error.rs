@@ -232,7 +232,7 @@ fn missing(pattern: &str) -> String {
         return format!("the topic `{pattern}` does not exist");
     }
     if scheme(pattern)
-        .is_some_and(|scheme| scheme == POSTGRES || DatabaseSystem::parse(scheme).is_some())
+        .is_some_and(|scheme| scheme == POSTGRES || DatabaseSystem::of_scheme(scheme).is_some())
     {
         format!("the table `{pattern}` does not exist")
     } else {

@@ -100,6 +100,7 @@ pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
         [first, next, ..] if first.is("select") && first.touches(next) && next.is("(") => {
             find(tokens, "from").next().is_some()
         }
+        [first, _, ..] if first.is("from") => true,
         [first, ..] => first.is("select") || first.is("with"),
         [] => false,
     }

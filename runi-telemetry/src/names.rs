@@ -122,7 +122,7 @@ pub(crate) fn dataset_location(path: &str) -> String {
 }
 
 fn is_server(scheme: &str) -> bool {
-    matches!(scheme, POSTGRES | KAFKA) || DatabaseSystem::parse(scheme).is_some()
+    matches!(scheme, POSTGRES | KAFKA) || DatabaseSystem::of_scheme(scheme).is_some()
 }
 
 #[cfg(test)]

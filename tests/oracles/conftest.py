@@ -4,6 +4,7 @@ import glob
 import importlib.util
 import os
 import sys
+import sysconfig
 import tempfile
 import urllib.request
 from pathlib import Path
@@ -95,6 +96,13 @@ def duckdb_cli(monkeypatch):
     """Puts DuckDB's binary on the PATH, ahead of its slower Python wrapper."""
     package = Path(importlib.util.find_spec("duckdb_cli").origin).parent
     monkeypatch.setenv("PATH", str(package), prepend=os.pathsep)
+
+
+@pytest.fixture
+def adbc_drivers(monkeypatch):
+    """Lets Runi find the ADBC drivers of this Python environment."""
+    packages = Path(sysconfig.get_path("platlib")).glob("adbc_driver_*/")
+    monkeypatch.setenv("ADBC_DRIVER_PATH", os.pathsep.join(map(str, packages)))
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::{env, fs};
 
 /// The tools that Runi is compared with, and the libraries that the scripts use.
-const PYTHON_PACKAGES: &str = "bytewax==0.21.1 confluent-kafka==2.16.2 deltalake==1.7.0 \
-    duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1";
+const PYTHON_PACKAGES: &str = "adbc-driver-postgresql==1.13.0 bytewax==0.21.1 \
+    confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1";
 
 /// Each benchmark, and the arguments of `benches/NAME.py`. [`Paths::expand`] fills in the braces.
 const BENCHMARKS: &[(&str, &str)] = &[
@@ -22,6 +22,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
     ("tpc", "--runi {runi} --work {work}"),
     ("distributed", "--runi {runi} --work {work}"),
     ("postgres", "--runi {runi} --work {work}"),
+    ("interop", "--runi {runi} --work {work}"),
     ("merge", "--runi {runi} --work {work} --rounds 5"),
     ("daily", "--runi {runi} --work {work} --days 500"),
     ("fresh", "--runi {runi} --work {work}"),

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 const POSTGRES_CHECKS: &str =
-    "smoke cdc databases emit erasure faults incremental sql streams tutorial";
+    "smoke adbc cdc databases emit erasure faults incremental sql streams tutorial";
 const S3_CHECKS: &str =
     "smoke databases distributed erasure faults incremental lakehouse stores streams";
 const NODE_CHECKS: &str = "artifacts cluster dashboard deployment editors stores telemetry";

@@ -83,6 +83,10 @@ pub struct Slice {
     pub(crate) mounts: Vec<Mount>,
     /// Paths inside the mounts that appear empty and read-only.
     pub(crate) hidden: Vec<PathBuf>,
+    /// The directories with ADBC drivers, if the slice may load one. Only they and the system's
+    /// libraries are mounted as executable.
+    #[serde(default)]
+    pub(crate) drivers: Vec<PathBuf>,
     /// An empty directory, on which the new root is mounted.
     pub(crate) mount_point: PathBuf,
     /// The cgroups that the process joins.

@@ -27,6 +27,15 @@ const CA_CERTIFICATES: &[&str] = &[
     "/usr/local/share/ca-certificates",
 ];
 
+/// The shared libraries that drivers depend on.
+const SYSTEM_LIBRARIES: &[&str] = &[
+    "/etc/ld.so.cache",
+    "/lib",
+    "/lib64",
+    "/usr/lib",
+    "/usr/lib64",
+];
+
 const SAFE: MountFlags = MountFlags::NOSUID
     .union(MountFlags::NODEV)
     .union(MountFlags::NOEXEC);
@@ -47,23 +56,13 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
     )
     .map_err(failed("separate", Path::new("/")))?;
-    let mut mounts = slice.mounts.clone();
-    if slice.network || !slice.hosts.is_empty() {
-        let resolver = if slice.network { RESOLVER } else { &[] };
-        mounts.extend(
-            CA_CERTIFICATES
-                .iter()
-                .chain(resolver)
-                .filter(|path| Path::new(path).exists())
-                .filter(|path| !slice.files.contains_key(Path::new(path)))
-                .map(|path| Mount {
-                    target: path.into(),
-                    base: "/".into(),
-                    path: path.trim_start_matches('/').into(),
-                    writable: false,
-                }),
-        );
-    }
+    let libraries = library_mounts(slice);
+    let mut mounts = [
+        slice.mounts.clone(),
+        network_mounts(slice),
+        libraries.clone(),
+    ]
+    .concat();
 
     // Mount parents before their children.
     mounts.sort();
@@ -110,13 +109,10 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
         )
         .map_err(failed("mount", &mount.target))?;
-        let access = if mount.writable {
-            MountFlags::empty()
-        } else {
-            MountFlags::RDONLY
-        };
-        mount_remount(&target, MountFlags::BIND | SAFE | access, c"")
-            .map_err(failed("protect", &mount.target))?;
+        let mut flags = MountFlags::BIND | SAFE;
+        flags.set(MountFlags::RDONLY, !mount.writable);
+        flags.set(MountFlags::NOEXEC, !libraries.contains(mount));
+        mount_remount(&target, flags, c"").map_err(failed("protect", &mount.target))?;
     }
 
     hide(root, slice.hidden.iter().map(|path| inside(path)))?;
@@ -127,6 +123,38 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
     unmount(".", UnmountFlags::DETACH).map_err(failed("leave", Path::new("/")))?;
     mount_remount("/", MountFlags::BIND | MountFlags::RDONLY | SAFE, c"")
         .map_err(failed("protect", Path::new("/")))
+}
+
+fn network_mounts(slice: &Slice) -> Vec<Mount> {
+    if !slice.network && slice.hosts.is_empty() {
+        return Vec::new();
+    }
+
+    let resolver = if slice.network { RESOLVER } else { &[] };
+    let paths = CA_CERTIFICATES.iter().chain(resolver).map(Path::new);
+    let paths = paths.filter(|path| !slice.files.contains_key(*path));
+    paths.filter_map(host_mount).collect()
+}
+
+fn library_mounts(slice: &Slice) -> Vec<Mount> {
+    if slice.drivers.is_empty() {
+        return Vec::new();
+    }
+
+    let system = SYSTEM_LIBRARIES.iter().map(Path::new);
+    let paths = system.chain(slice.drivers.iter().map(PathBuf::as_path));
+    paths.filter_map(host_mount).collect()
+}
+
+/// Mounts a host path read-only at the same path. `None` if it does not exist.
+fn host_mount(path: &Path) -> Option<Mount> {
+    let resolved = path.canonicalize().ok()?;
+    Some(Mount {
+        target: path.to_owned(),
+        base: "/".into(),
+        path: resolved.strip_prefix("/").ok()?.to_owned(),
+        writable: false,
+    })
 }
 
 /// Covers each path with an empty file or directory from `root`.

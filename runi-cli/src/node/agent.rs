@@ -177,6 +177,7 @@ impl NodeArgs {
         let options = runi_agent::AgentOptions {
             name: connector.identity.name().to_owned(),
             program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
+            driver_directories: runi_connectors::adbc::driver_directories(),
             directory: directory.join("agent"),
             data,
             labels: self.labels.iter().cloned().collect::<BTreeMap<_, _>>(),

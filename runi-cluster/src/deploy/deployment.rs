@@ -653,6 +653,11 @@ fn secrets(
         .filter_map(|location| location.plugin_connector())
         .flat_map(|connector| connector.secrets.values());
 
+    let of_apis = pipeline
+        .locations()
+        .flat_map(|location| &location.shape.http)
+        .flat_map(|request| request.secrets());
+
     let has_bucket = pipeline
         .locations()
         .map(|location| &location.path)
@@ -666,7 +671,9 @@ fn secrets(
         passwords
             .chain(store_secrets)
             .chain(of_plugins)
-            .map(|reference| (reference.clone(), false)),
+            .map(String::as_str)
+            .chain(of_apis)
+            .map(|reference| (reference.to_owned(), false)),
     )
     .collect()
 }

@@ -110,7 +110,7 @@ pub(crate) struct ColumnFacts<'a> {
 }
 
 /// What a query may leave out, provided that no row matches [`NarrowRead::violation`].
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NarrowRead {
     pub(crate) omitted_fields: Vec<String>,
     /// SQL predicates that all used rows satisfy.

@@ -1,37 +1,29 @@
 //! Writes the log checkpoints of a table.
 
 use super::DeltaSinkTable;
-use super::data_file::file_id;
-use super::deletion_vector::id_of;
 use super::expire::oldest_version;
 use super::log::{checkpoint_name, entry_name, wrapped};
 use super::state::superseded_states;
 use super::storage::storage;
 use super::vacuum::{check_retention, delete};
-use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
-use arrow::compute::filter_record_batch;
-use arrow::datatypes::Int64Type;
-use buoyant_kernel::checkpoint::CheckpointWriter;
-use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
-use buoyant_kernel::{EngineData, Snapshot};
+use buoyant_kernel::Snapshot;
 use deltalake_core::logstore::LogStoreRef;
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::{DeltaResult, DeltaTable, checkpoints};
 use object_store::ObjectStoreExt;
 use runi_io::path::{remote_address, sync_directory};
-use serde_json::json;
-use std::collections::HashSet;
 use std::path::Path;
-use std::time::Duration;
 
 /// The interval of Runi's extra checkpoints, in versions. A commit reads the entries after the last
 /// checkpoint several times.
 const SHORT_INTERVAL: u64 = 10;
 /// An extra checkpoint is deleted after this many versions, when no reader needs it any more.
 const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
-/// A file is short-lived if its lifetime was less than the table's deleted file retention divided
-/// by this number.
-const SHORT_LIFE: u32 = 100;
+/// A larger checkpoint takes longer to write than the reads that it saves. A busy stream reaches this
+/// size with its tombstones.
+const MAX_EXTRA_ACTIONS: u64 = 50_000;
+
+const LAST_CHECKPOINT: &str = "_delta_log/_last_checkpoint";
 
 /// When a table gets checkpoints.
 pub(super) struct LogCheckpointPolicy {
@@ -56,15 +48,14 @@ impl LogCheckpointPolicy {
             return Ok(());
         };
 
-        if self.is_stream {
-            create_small(found.table().await?, version).await?;
-            sync(path, version)?;
-        } else {
+        if self.is_on_table_interval(version) {
             create_full(&found.log, found.version(), path)?;
-            let cleans_up = found.lazy.table_properties().enable_expired_log_cleanup();
-            if cleans_up && self.is_on_table_interval(version) {
+            // A stream expires its versions in small steps.
+            if !self.is_stream && found.lazy.table_properties().enable_expired_log_cleanup() {
                 clean_up_log(found.table().await?).await?;
             }
+        } else if latest_size(&found.log).await <= MAX_EXTRA_ACTIONS {
+            create_full(&found.log, found.version(), path)?;
         }
 
         let Some(old) = version
@@ -114,10 +105,7 @@ fn sync(table: &Path, version: u64) -> DeltaResult<()> {
     if remote_address(table).is_some() {
         return Ok(());
     }
-    let written = [
-        checkpoint_name(version),
-        "_delta_log/_last_checkpoint".to_owned(),
-    ];
+    let written = [checkpoint_name(version), LAST_CHECKPOINT.to_owned()];
     let synced = written.iter().try_for_each(|name| {
         std::fs::File::options()
             .append(true)
@@ -129,101 +117,13 @@ fn sync(table: &Path, version: u64) -> DeltaResult<()> {
         .map_err(wrapped)
 }
 
-/// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect
-/// millions.
-///
-/// A tombstone only tells `vacuum` when a file was removed. Without one, other tools use the file's
-/// modification time, which is nearly the same for a short-lived file.
-async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
-    let log = table.log_store();
-    let short = table
-        .snapshot()?
-        .table_config()
-        .deleted_file_retention_duration()
-        / SHORT_LIFE;
-    let files: HashSet<_> = table
-        .snapshot()?
-        .log_data()
-        .iter()
-        .map(|file| file_name(&file.path()).to_owned())
-        .collect();
-
-    let (mut batches, mut actions) = (Vec::new(), 0);
-    let (writer, all) = state(table, version)?;
-    for batch in all {
-        let is_kept: BooleanArray = (0..batch.num_rows())
-            .map(|row| Some(lifetime(&batch, row, &files).is_none_or(|lifetime| lifetime >= short)))
-            .collect();
-        let batch = filter_record_batch(&batch, &is_kept)?;
-        actions += batch.num_rows();
-        batches.push(Ok(
-            Box::new(ArrowEngineData::new(batch)) as Box<dyn EngineData>
-        ));
-    }
-
-    log.engine(None)
-        .parquet_handler()
-        .write_parquet_file(writer.checkpoint_path()?, Box::new(batches.into_iter()))?;
-    let hint = json!({"version": version, "size": actions}).to_string();
-    log.object_store(None)
-        .put(&"_delta_log/_last_checkpoint".into(), hint.into())
-        .await?;
-    Ok(())
-}
-
-/// The actions that a checkpoint of this version has.
-fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec<RecordBatch>)> {
-    let engine = table.log_store().engine(None);
-    let snapshot = Snapshot::builder_for(table.log_store().root_url().clone())
-        .at_version(version)
-        .build(&*engine)?;
-    let writer = snapshot.create_checkpoint_writer(&*engine)?;
-    let batches = writer
-        .checkpoint_data(&*engine)?
-        .map(|data| data?.apply_selection_vector().try_into_record_batch());
-    let batches = batches.collect::<Result<_, _>>()?;
-    Ok((writer, batches))
-}
-
-/// The path of a file without its partition, which a checkpoint encodes.
-fn file_name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
-}
-
-/// The lifetime of a tombstone's file, or of its deletion vector if the file is still in `files`.
-/// `None` for other actions, and for files from other writers.
-fn lifetime(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Duration> {
-    let removal = actions
-        .column_by_name("remove")?
-        .as_struct_opt()
-        .filter(|removal| removal.is_valid(row))?;
-    let removed = removal
-        .column_by_name("deletionTimestamp")?
-        .as_primitive_opt::<Int64Type>()
-        .filter(|time| time.is_valid(row))?
-        .value(row);
-    let path = removal
-        .column_by_name("path")?
-        .as_string_opt::<i32>()?
-        .value(row);
-
-    let id = match removal
-        .column_by_name("deletionVector")?
-        .as_struct_opt()
-        .filter(|vector| vector.is_valid(row))
-    {
-        Some(vector) if files.contains(file_name(path)) => id_of(
-            vector
-                .column_by_name("pathOrInlineDv")?
-                .as_string_opt::<i32>()?
-                .value(row),
-        )?,
-        _ => file_id(path)?,
+/// The number of actions in the latest checkpoint. Zero if it is unknown.
+async fn latest_size(log: &LogStoreRef) -> u64 {
+    let store = log.object_store(None);
+    let read = async {
+        let hint = store.get(&LAST_CHECKPOINT.into()).await.ok()?;
+        let hint: serde_json::Value = serde_json::from_slice(&hint.bytes().await.ok()?).ok()?;
+        hint.get("size")?.as_u64()
     };
-
-    let (seconds, nanos) = id.get_timestamp()?.to_unix();
-    Some(
-        Duration::from_millis(removed.try_into().ok()?)
-            .saturating_sub(Duration::new(seconds, nanos)),
-    )
+    read.await.unwrap_or(0)
 }

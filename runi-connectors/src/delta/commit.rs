@@ -66,7 +66,7 @@ pub(super) struct DeltaChange {
     pub(super) copies_rows: bool,
     /// `None` for maintenance, and for the table of one interval.
     pub(super) state: Option<PendingState>,
-    /// Whether a stream makes the commit. Its table gets smaller checkpoints.
+    /// Whether a stream makes the commit. Its table then expires versions continuously.
     pub(super) is_stream: bool,
 }
 
@@ -181,6 +181,10 @@ impl DeltaChange {
 
     pub(super) fn is_record_only(&self) -> bool {
         self.purpose == CommitPurpose::Record
+    }
+
+    pub(super) fn is_upsert(&self) -> bool {
+        self.purpose == CommitPurpose::Write && self.table.mode.is_upsert()
     }
 
     /// The `add` actions of the new files. They may also have rows of the `stored` dataset.

@@ -79,6 +79,10 @@ pub(super) enum HistoryGap {
          read them"
     )]
     Vacuumed(u64),
+    #[error("has lost the changes of version {0} to a vacuum")]
+    ChangesVacuumed(u64),
+    #[error("had other privacy labels in version {0}, which its deleted rows would still need")]
+    Relabeled(u64),
 }
 
 /// Why a source cannot read the version that it selects. Each message follows the table's name.

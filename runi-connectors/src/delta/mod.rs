@@ -2,6 +2,7 @@
 //! [Delta transaction log protocol](https://github.com/delta-io/delta/blob/master/PROTOCOL.md).
 
 mod cache;
+mod change_feed;
 mod checkpoint;
 mod checksum;
 mod commit;
@@ -15,6 +16,7 @@ mod error;
 mod expire;
 mod file_statistics;
 mod history;
+mod isolation;
 mod log;
 mod maintenance;
 mod mapping;

@@ -1,15 +1,16 @@
 //! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all
 //! Parquet files.
 
+use super::change_feed::{ChangedFile, ChangedRows, changed_files, net_changes};
 use super::deletion_vector::{ReadError, read_vector};
 use super::error::{HistoryGap, UnavailableVersion};
 use super::file_statistics::FileStatistics;
-use super::log::{io_error, wrapped};
+use super::log::{earlier_version, io_error, wrapped};
 use super::references::path_in_table;
 use super::state::state_of;
-use super::{mapping, time_travel};
+use super::{mapping, protocol, time_travel};
 use crate::object::{ObjectStores, table_file};
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
@@ -50,18 +51,89 @@ struct DeltaLogSnapshot {
     mapping: ColumnMapping,
     /// Why the log cannot tell which rows are new. `None` if it can, or if all rows are wanted.
     history_gap: Option<HistoryGap>,
+    /// If rows were updated or deleted since the checkpoint, the changes replace `files`.
+    changes: Vec<ChangedFile>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct ActiveFile {
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ActiveFile {
     path: String,
     bytes: u64,
     /// By the logical names of the columns.
-    partition: HashMap<String, Option<String>>,
+    pub(super) partition: HashMap<String, Option<String>>,
     /// The file's statistics as JSON. Only loaded if there are predicates.
     #[serde(skip)]
     statistics: Option<String>,
-    vector: Option<DeletionVectorDescriptor>,
+    pub(super) vector: Option<DeletionVectorDescriptor>,
+    /// The only rows to read, for a change data feed.
+    pub(super) changed_rows: Option<ChangedRows>,
+}
+
+/// Opens the files of a source's table.
+pub(super) struct TableFiles<'a> {
+    stores: &'a ObjectStores,
+    pub(super) spec: &'a SourceSpec<'a>,
+    root: &'a Path,
+    pub(super) display_name: &'a str,
+    pub(super) mapping: &'a ColumnMapping,
+}
+
+impl TableFiles<'_> {
+    pub(super) fn open(&self, file: &ActiveFile) -> Result<DataFile, StorageError> {
+        self.open_path(&file.path, file.bytes)
+    }
+
+    fn open_path(&self, path: &str, bytes: u64) -> Result<DataFile, StorageError> {
+        data_file(
+            self.stores,
+            self.spec,
+            self.root,
+            self.display_name,
+            path,
+            bytes,
+        )
+    }
+
+    /// The rows to skip in a file that has this many.
+    pub(super) fn deleted_rows(
+        &self,
+        file: &ActiveFile,
+        rows: i64,
+    ) -> Result<DeletedRows, StorageError> {
+        if let Some(changed) = &file.changed_rows {
+            return Ok(DeletedRows(changed.complement(rows.unsigned_abs())));
+        }
+        let Some(vector) = &file.vector else {
+            return Ok(DeletedRows::default());
+        };
+
+        read_vector(vector, rows, |path, bytes| self.open_path(path, bytes)).map_err(|error| {
+            match error {
+                ReadError::Invalid(why) => self.spec.bad_input(
+                    &format!("{}/{}", self.display_name, file.path),
+                    format!("has a deletion vector that {why}"),
+                ),
+                ReadError::Engine(error) => error,
+            }
+        })
+    }
+
+    pub(super) fn history_gap(&self, gap: &HistoryGap) -> StorageError {
+        history_gap(self.spec, self.display_name, gap)
+    }
+}
+
+fn history_gap(spec: &SourceSpec<'_>, table: &str, gap: &HistoryGap) -> StorageError {
+    let alternative = match gap {
+        HistoryGap::RowsChanged(_) => ", or merge from the table's `delta.enableChangeDataFeed`",
+        _ => "",
+    };
+    let message = format!(
+        "{gap}, so its new rows cannot be told apart; reload everything with `--full-refresh`; to \
+         avoid this in the future, switch to a cursor such as `since=updated_at` before that \
+         reload{alternative}"
+    );
+    spec.bad_input(table, message)
 }
 
 struct DeltaSourceTable {
@@ -97,22 +169,34 @@ pub(crate) fn open(
     let DeltaSourceTable {
         display_name,
         root,
-        log,
+        mut log,
     } = match spec.snapshot {
         Some(snapshot) => table_of_snapshot(spec, snapshot)?,
         None => table(stores, spec)?,
     };
-    if let Some(contract) = spec
-        .contract
-        .filter(|_| spec.read_before.is_some() && log.files.is_empty())
+    let is_unchanged = log.files.is_empty() && log.changes.is_empty();
+    if let Some(contract) = spec.contract
+        && spec.read_before.is_some()
+        && is_unchanged
     {
         return Ok(OpenSource::empty(contract));
     }
 
-    let (fields, drift) = SourceFields::new(spec, &display_name, &log.schema)?;
+    let columns = with_deleted_field(spec, &display_name, &log.schema)?;
+    let (fields, drift) = SourceFields::new(spec, &display_name, &columns)?;
     let drift = drift::check(spec, drift)?;
 
-    let open = |path: &str, bytes| data_file(stores, spec, &root, &display_name, path, bytes);
+    let table = TableFiles {
+        stores,
+        spec,
+        root: &root,
+        display_name: &display_name,
+        mapping: &log.mapping,
+    };
+    if !log.changes.is_empty() {
+        log.files = net_changes(&table, &fields, &log.schema, &log.changes)?;
+    }
+
     let verifies_statistics = spec.demand.is_some_and(|demand| demand.verifies_statistics);
 
     let mut needed = Vec::new();
@@ -123,7 +207,7 @@ pub(crate) fn open(
 
         let mut is_needed = active.may_be_in_scope(spec, &fields, &log.schema, &log.mapping);
         if !is_needed && verifies_statistics {
-            let file = open(&active.path, active.bytes)?;
+            let file = table.open(&active)?;
             is_needed = active.has_rows_in_scope(spec, &fields, &log.mapping, file, options)?;
         }
         if is_needed {
@@ -134,7 +218,7 @@ pub(crate) fn open(
     let files = needed
         .iter()
         .enumerate()
-        .map(|(index, active)| verify_snapshot_file(spec, index, open(&active.path, active.bytes)))
+        .map(|(index, active)| verify_snapshot_file(spec, index, table.open(active)))
         .map(|opened| opened.map(|file| InputDigest::prepare(spec, file)))
         .collect::<Result<Vec<_>, _>>()?;
     let footers = read_table_footers(spec, &files, &log.mapping)
@@ -145,7 +229,7 @@ pub(crate) fn open(
         id: log.id,
         version: log.version,
         schema: encode_schema(&log.schema)?,
-        mapping: log.mapping,
+        mapping: log.mapping.clone(),
         files: needed,
     };
     let details = Payload::encode(&selection)?;
@@ -154,21 +238,9 @@ pub(crate) fn open(
 
     let mut parts = Vec::new();
     for ((active, file), metadata) in selection.files.into_iter().zip(files).zip(footers) {
-        let layout = BatchLayout::new(&fields, metadata.schema(), &active.partition)?;
-        let deleted = match active.vector.map(|vector| {
-            read_vector(
-                &vector,
-                metadata.metadata().file_metadata().num_rows(),
-                open,
-            )
-        }) {
-            None => DeletedRows::default(),
-            Some(Ok(deleted)) => deleted,
-            Some(Err(ReadError::Invalid(why))) => {
-                return Err(spec.bad_input(&file.name, format!("has a deletion vector that {why}")));
-            }
-            Some(Err(ReadError::Engine(error))) => return Err(error),
-        };
+        let layout = BatchLayout::new(&fields, metadata.schema(), &active.constants(spec))?;
+        let deleted =
+            table.deleted_rows(&active, metadata.metadata().file_metadata().num_rows())?;
         parts.push(ParquetFile {
             deleted,
             ..ParquetFile::new(spec, file, metadata, layout)
@@ -191,6 +263,33 @@ pub(crate) fn open(
         rows: Some(reader.rows),
         reader: Box::new(reader),
     })
+}
+
+/// Adds the field of `deleted=` to the columns of a table, in the position that it has in the contract.
+fn with_deleted_field(
+    spec: &SourceSpec<'_>,
+    display_name: &str,
+    schema: &Schema,
+) -> Result<Schema, StorageError> {
+    let Some((name, contract)) = spec.location.shape.deleted.as_ref().zip(spec.contract) else {
+        return Ok(schema.clone());
+    };
+    if schema.fields().find(name).is_some() {
+        let message = format!("already has a column `{name}`; name another field in `deleted=`");
+        return Err(spec.bad_input(display_name, message));
+    }
+
+    let later = contract
+        .fields
+        .iter()
+        .skip_while(|field| field.name != *name);
+    let next = later
+        .filter_map(|field| schema.index_of(&field.name).ok())
+        .min();
+    let mut fields = schema.fields().to_vec();
+    let field = Field::new(name, DataType::Boolean, false);
+    fields.insert(next.unwrap_or(fields.len()), Arc::new(field));
+    Ok(Schema::new(fields))
 }
 
 /// The table as the driver has found it.
@@ -217,6 +316,7 @@ fn table_of_snapshot(
             files: selection.files,
             mapping: selection.mapping,
             history_gap: None,
+            changes: Vec::new(),
         },
     })
 }
@@ -286,7 +386,7 @@ pub(crate) fn list_files(
         root,
         log,
     } = table(stores, spec)?;
-    if log.mapping.mode != MappingMode::None {
+    if log.mapping.mode != MappingMode::None || !log.changes.is_empty() {
         return Ok(None);
     }
 
@@ -315,19 +415,7 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
     let display_name = display_path(spec.root, &root);
     let bad = |message: String| spec.bad_input(&display_name, message);
 
-    let since = spec
-        .read_before
-        .and_then(|before| before.version(spec.name));
-    let log = match block_on(
-        "cannot access a Delta table",
-        read_log(
-            stores,
-            &root,
-            spec.location.shape.as_of,
-            since,
-            !spec.scope().is_empty(),
-        ),
-    )? {
+    let log = match block_on("cannot access a Delta table", read_log(stores, &root, spec))? {
         Ok(Some(log)) => log,
         Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
         Ok(None) => {
@@ -351,12 +439,8 @@ fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTabl
         }
     };
 
-    if let Some(why) = log.history_gap {
-        return Err(bad(format!(
-            "{why}, so its new rows cannot be told apart; reload everything with \
-             `--full-refresh`; to avoid this in the future, switch to a cursor such as \
-             `since=updated_at` before that reload"
-        )));
+    if let Some(gap) = &log.history_gap {
+        return Err(history_gap(spec, &display_name, gap));
     }
     Ok(DeltaSourceTable {
         display_name,
@@ -430,7 +514,17 @@ impl ActiveFile {
         self.partition.clone().into_iter().collect()
     }
 
-    fn new(
+    /// The values that all rows of the file share.
+    fn constants(&self, spec: &SourceSpec<'_>) -> HashMap<String, Option<String>> {
+        let is_deleted = self.changed_rows.as_ref().is_some_and(|it| it.are_deleted);
+        let field = spec.location.shape.deleted.clone();
+
+        let mut constants = self.partition.clone();
+        constants.extend(field.map(|name| (name, Some(is_deleted.to_string()))));
+        constants
+    }
+
+    pub(super) fn new(
         path: String,
         bytes: i64,
         partition: HashMap<String, Option<String>>,
@@ -448,6 +542,7 @@ impl ActiveFile {
             partition,
             statistics,
             vector,
+            changed_rows: None,
         }
     }
 
@@ -532,10 +627,8 @@ async fn new_files(
             return Ok(Err(HistoryGap::Expired(version)));
         };
 
-        for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
-            match action.map_err(|error| {
-                DeltaTableError::generic(format!("cannot read version {version}: {error}"))
-            })? {
+        for action in parse_entry(&entry, version)? {
+            match action {
                 Action::CommitInfo(info) if version == since => {
                     let written_at = info
                         .timestamp
@@ -586,47 +679,110 @@ fn without_load_column(schema: &Schema) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// Labels and masks are only known for the latest version, so sensitive tables have no time travel.
+/// Runs only check the labels of the latest version, so sensitive tables have no time travel.
 async fn selected_version(
     latest: &DeltaTable,
     as_of: TimeTravel,
 ) -> Result<DeltaTable, DeltaTableError> {
-    let state = state_of(latest).await?.state;
-    if state.is_some_and(|state| state.sensitive_columns().next().is_some()) {
-        return Err(wrapped(UnavailableVersion::Sensitive));
-    }
-
     let selected = time_travel::load(latest, as_of).await?;
-    selected.ok_or_else(|| wrapped(UnavailableVersion::NotInLog))
+    let selected = selected.ok_or_else(|| wrapped(UnavailableVersion::NotInLog))?;
+
+    for version in [latest, &selected] {
+        let state = state_of(version).await?.state;
+        if state.is_some_and(|state| state.sensitive_columns().next().is_some()) {
+            return Err(wrapped(UnavailableVersion::Sensitive));
+        }
+    }
+    Ok(selected)
 }
 
-/// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has
-/// the files that were added after this version.
+/// Whether the rows of an `earlier` version have labels that the latest one lacks.
+async fn has_lost_labels(
+    earlier: &DeltaTable,
+    latest: &DeltaTable,
+) -> Result<bool, DeltaTableError> {
+    let Some(earlier) = state_of(earlier).await?.state else {
+        return Ok(false);
+    };
+
+    Ok(match state_of(latest).await?.state {
+        Some(latest) => earlier.layout.has_more_labels(&latest.layout),
+        None => earlier.layout.labeled_columns().next().is_some(),
+    })
+}
+
+/// The changes in the versions after `since`.
+async fn changes_after(
+    table: &DeltaTable,
+    since: u64,
+) -> Result<Result<Vec<ChangedFile>, HistoryGap>, DeltaTableError> {
+    // Deleted rows have the values of that version.
+    let Some(earlier) = earlier_version(table, since).await? else {
+        return Ok(Err(HistoryGap::Expired(since)));
+    };
+    if has_lost_labels(&earlier, table).await? {
+        return Ok(Err(HistoryGap::Relabeled(since)));
+    }
+
+    let state = table.snapshot()?;
+    let is_partitioned = !state.metadata().partition_columns().is_empty();
+
+    let mut changes = Vec::new();
+    for version in since + 1..=state.version() {
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+            return Ok(Err(HistoryGap::Expired(version)));
+        };
+        match changed_files(parse_entry(&entry, version)?, version, is_partitioned) {
+            Ok(files) => changes.extend(files),
+            Err(gap) => return Ok(Err(gap)),
+        }
+    }
+    Ok(Ok(changes))
+}
+
+fn parse_entry(entry: &[u8], version: u64) -> Result<Vec<Action>, DeltaTableError> {
+    let actions = serde_json::Deserializer::from_slice(entry).into_iter();
+    actions.collect::<Result<_, _>>().map_err(|error| {
+        DeltaTableError::generic(format!("cannot read version {version}: {error}"))
+    })
+}
+
+/// Reads the log of a table, and returns `None` if there is none. After a checkpoint, the log only has
+/// the later changes.
 async fn read_log(
     stores: &ObjectStores,
     root: &Path,
-    as_of: Option<TimeTravel>,
-    since: Option<(u64, SystemTime)>,
-    with_statistics: bool,
+    spec: &SourceSpec<'_>,
 ) -> Result<Option<DeltaLogSnapshot>, DeltaTableError> {
     let Some(table) = super::log::load(stores, root).await? else {
         return Ok(None);
     };
-    let table = match as_of {
+    let table = match spec.location.shape.as_of {
         Some(as_of) => selected_version(&table, as_of).await?,
         None => table,
     };
 
     let state = table.snapshot()?;
-    let (new, history_gap) = match since {
-        Some((since, ended)) => match new_files(&table, since, ended).await? {
-            Ok(files) => (Some(files), None),
-            Err(why) => (None, Some(why)),
-        },
-        None => (None, None),
-    };
+    let config = state.snapshot().table_configuration();
+    let reads_changes =
+        protocol::has_change_feed(config) && spec.read_before.is_some_and(|it| it.only_merges);
 
-    let all = || {
+    let (mut new, mut changes, mut history_gap) = (None, Vec::new(), None);
+    if let Some((since, ended)) = spec.read_before.and_then(|it| it.version(spec.name)) {
+        match new_files(&table, since, ended).await? {
+            Ok(files) => new = Some(files),
+            Err(HistoryGap::RowsChanged(_)) if reads_changes => {
+                match changes_after(&table, since).await? {
+                    Ok(files) => (new, changes) = (Some(Vec::new()), files),
+                    Err(gap) => history_gap = Some(gap),
+                }
+            }
+            Err(gap) => history_gap = Some(gap),
+        }
+    }
+
+    let with_statistics = !spec.scope().is_empty();
+    let all = || -> Vec<ActiveFile> {
         let files = state.log_data();
         let file = |file: LogicalFileView| {
             let statistics = if with_statistics { file.stats() } else { None };
@@ -640,12 +796,19 @@ async fn read_log(
         };
         files.iter().map(file).collect()
     };
+    if !changes.is_empty() {
+        let current = all().into_iter();
+        changes.extend(current.map(|file| ChangedFile::current(file, state.version())));
+    }
     let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
     files.sort_by(|a, b| a.path.cmp(&b.path));
 
-    let mapping = mapping::of_table(state.snapshot().table_configuration());
+    let mapping = mapping::of_table(config);
     if mapping.mode != MappingMode::None {
-        for file in &mut files {
+        for file in files
+            .iter_mut()
+            .chain(changes.iter_mut().map(|it| &mut it.file))
+        {
             file.rename_partition(state.metadata().partition_columns(), &mapping);
         }
     }
@@ -657,5 +820,6 @@ async fn read_log(
         files,
         mapping,
         history_gap,
+        changes,
     }))
 }

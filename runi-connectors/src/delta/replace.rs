@@ -21,6 +21,7 @@ use runi_formats::parquet::{ColumnMapping, ParquetEncoder};
 use runi_io::StorageError;
 use runi_io::dataset::{LOAD_COLUMN, LoadId};
 use runi_io::source::{ColumnComparison, Comparator};
+use runi_model::ir::Compression;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
@@ -423,6 +424,7 @@ pub(super) fn write_rows(
         metadata,
         None,
         mapping,
+        Compression::Auto,
     )?);
     encoder.learn_from(files.first().map_or(&[], |file| file.first_columns()))?;
 

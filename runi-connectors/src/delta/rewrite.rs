@@ -21,6 +21,7 @@ use runi_formats::parquet::ParquetEncoder;
 use runi_io::StorageError;
 use runi_io::connector::ColumnRewrite;
 use runi_io::dataset::{DatasetSpec, StateConflict, TargetChanges};
+use runi_model::ir::Compression;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -138,6 +139,7 @@ impl FileRewriter<'_> {
             &metadata,
             None,
             &self.table.mapping,
+            Compression::Auto,
         );
         let mut encoder = Box::new(encoder.map_err(failed)?);
 

@@ -2,7 +2,7 @@
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{SortOptions, cast, sort_limit};
-use arrow::datatypes::{DataType, Int64Type, TimeUnit};
+use arrow::datatypes::{DataType, Decimal128Type, DecimalType, Int64Type, TimeUnit};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use chrono::DateTime;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
@@ -126,7 +126,25 @@ fn extreme(values: &ArrayRef, which: Extreme) -> Option<String> {
             (time.len() == 23)
                 .then(|| quoted(&format!("{time}{}", if zone.is_some() { "Z" } else { "" })))
         }
+        DataType::Decimal128(precision, scale) => {
+            let bound = short_bound(value.as_primitive::<Decimal128Type>().value(0), which)?;
+            Decimal128Type::is_valid_decimal_precision(bound, *precision)
+                .then(|| Decimal128Type::format_decimal(bound, *precision, *scale))
+        }
         ty if ty.is_string() => text().map(|text| quoted(&text)),
         _ => text(),
     }
+}
+
+/// Rounds the digits of a decimal outwards to those that a double keeps, because Trino parses
+/// statistics as doubles.
+fn short_bound(digits: i128, which: Extreme) -> Option<i128> {
+    let length = digits
+        .unsigned_abs()
+        .checked_ilog10()
+        .map_or(0, |it| it + 1);
+    let unit = 10_i128.pow(length.saturating_sub(f64::DIGITS));
+
+    let rounds_up = which == Extreme::Max && digits.rem_euclid(unit) > 0;
+    (digits.div_euclid(unit) + i128::from(rounds_up)).checked_mul(unit)
 }

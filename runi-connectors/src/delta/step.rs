@@ -4,6 +4,7 @@
 use super::cache::{TableCache, TableSnapshot};
 use super::checkpoint::LogCheckpointPolicy;
 use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
+use super::isolation::merge_commutes;
 use super::log::{entry_name, wrapped};
 use super::state::StateNumber;
 use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storage};
@@ -352,9 +353,15 @@ impl TableStep {
             return Ok(ConflictState::Deleted);
         }
 
-        let is_unchanged =
-            next == self.version && self.is_log_unchanged(&*storage).unwrap_or(false);
-        if self.change.needs_same_version() && !is_unchanged {
+        let is_same_table = self.is_log_unchanged(&*storage).unwrap_or(false);
+        let is_still_valid = match found {
+            _ if next == self.version => is_same_table,
+            Some(found) if is_same_table && self.change.is_upsert() => {
+                merge_commutes(found, self.version).await?
+            }
+            _ => false,
+        };
+        if self.change.needs_same_version() && !is_still_valid {
             return Ok(ConflictState::Conflict(CHANGED.to_owned()));
         }
 

@@ -1,5 +1,6 @@
 //! Explains object store errors, whose HTTP status the library only exposes as text.
 
+use super::transport::HasNextPage;
 use runi_io::{RETRY_HINT, ServiceFailure};
 use runi_model::error::with_causes;
 use std::io::{self, ErrorKind};
@@ -79,6 +80,10 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
             ErrorKind::PermissionDenied,
             "the token file cannot be read; a setting that ends in `_TOKEN_FILE` takes a path",
         ));
+    }
+
+    if text.contains(&HasNextPage.to_string()) {
+        return Some(io::Error::new(ErrorKind::InvalidData, HasNextPage));
     }
 
     let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);

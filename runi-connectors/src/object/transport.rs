@@ -129,6 +129,11 @@ fn parse_duration(text: &str) -> Result<Duration, SettingsError> {
     Ok(total)
 }
 
+/// A web server has answered with one page of several, where a whole file was expected.
+#[derive(Debug, thiserror::Error)]
+#[error("the response has a next page; add `next=link` to the source to read all pages")]
+pub(super) struct HasNextPage;
+
 #[derive(Debug, Clone)]
 struct StoreTransport(reqwest::Client);
 
@@ -143,6 +148,9 @@ impl HttpService for StoreTransport {
 
         let response: http::Response<Body> =
             self.0.execute(request).await.map_err(classify)?.into();
+        if runi_http::next_link(response.headers()).is_some() {
+            return Err(HttpError::new(HttpErrorKind::Unknown, HasNextPage));
+        }
         Ok(response.map(|body| HttpResponseBody::new(body.map_err(classify))))
     }
 }

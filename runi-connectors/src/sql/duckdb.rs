@@ -12,9 +12,6 @@ use super::session::{
     query_strings, rejected, rename_advice,
 };
 use super::values;
-use arrow::array::{Array, ArrayRef, AsArray};
-use arrow::compute::cast;
-use arrow::datatypes::DataType as ArrowType;
 use runi_io::StorageError;
 use runi_io::temp::TempDirectory;
 use runi_model::ir::TableName;
@@ -273,28 +270,7 @@ impl SqlSession for DuckDbSession {
     fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         self.execute(&format!("copy ({sql}) to '{RESULT}' (format parquet)"))?;
         let path = self.directory.join(RESULT);
-        values::each_batch(&path, |batch| {
-            let bytes = |column: &ArrayRef| match column.data_type() {
-                ArrowType::Binary => Ok(column.clone()),
-                _ => cast(&cast(column, &ArrowType::Utf8)?, &ArrowType::Binary),
-            };
-            let columns = batch
-                .columns()
-                .iter()
-                .map(bytes)
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(io::Error::other)?;
-            let columns: Vec<_> = columns.iter().map(AsArray::as_binary::<i32>).collect();
-
-            (0..batch.num_rows()).try_for_each(|row| {
-                each(
-                    &columns
-                        .iter()
-                        .map(|it| it.is_valid(row).then(|| it.value(row)))
-                        .collect::<Vec<_>>(),
-                )
-            })
-        })?;
+        values::each_batch(&path, |batch| values::each_text_row(&batch, each))?;
         std::fs::remove_file(path)
     }
 

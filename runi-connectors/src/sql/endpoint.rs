@@ -8,6 +8,7 @@ use super::snowflake::SnowflakeSession;
 #[cfg(feature = "sqlite")]
 use super::sqlite::SqliteSession;
 use super::{SqlConnectorState, read};
+use crate::adbc::AdbcConnection;
 use crate::common::connections::DatabaseLogin;
 use runi_io::path::{exists, output_file};
 use runi_io::source::SourceSpec;
@@ -321,7 +322,9 @@ impl SqlConnectorState {
                 return Err(MissingFeature::new("mysql", "MySQL databases").into());
             }
             DatabaseKind::Snowflake(login) => {
-                SnowflakeSession::open(&login.url, password(login)?).map(boxed)
+                let connection = AdbcConnection::load(&self.driver_host, "snowflake")
+                    .map_err(|error| error.into_storage_error(&endpoint.display_name))?;
+                SnowflakeSession::open(connection, &login.url, password(login)?).map(boxed)
             }
             #[cfg(feature = "sqlite")]
             DatabaseKind::Sqlite(path) => SqliteSession::open(path, access).map(boxed),

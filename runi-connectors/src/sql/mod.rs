@@ -32,6 +32,7 @@ mod uncommitted;
 mod values;
 mod write;
 
+use crate::adbc::DriverHost;
 use crate::common::ChangeMode;
 use crate::common::connections::{DatabaseLogin, InUse};
 use crate::common::table_load::{DatasetTable, Observation, count_rows, read_state, verify_rows};
@@ -71,6 +72,7 @@ struct SqlConnectorState {
     logins: BTreeMap<String, DatabaseLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
+    driver_host: DriverHost,
     /// The key also has the tables that were locked before the snapshot.
     snapshots: InUse<(String, BTreeSet<TableName>), read::SqlSnapshot>,
     /// The key also has the table, and what distinguishes a source from others.
@@ -87,11 +89,13 @@ impl SqlConnector {
         logins: BTreeMap<String, DatabaseLogin>,
         secrets: SecretOrigins,
         root: PathBuf,
+        driver_host: DriverHost,
     ) -> Self {
         let state = Arc::new(SqlConnectorState {
             logins,
             secrets,
             root,
+            driver_host,
             snapshots: Mutex::default(),
             copies: Mutex::default(),
             output_locks: Mutex::default(),

@@ -1,7 +1,7 @@
-//! Converts staged rows to the parameters of statements, for systems that cannot read Parquet
-//! files.
+//! Converts between Arrow batches and the rows of statements: parameters for systems that cannot
+//! read Parquet files, and the cells of results.
 
-use super::session::StagedRows;
+use super::session::{RowCallback, StagedRows};
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
@@ -42,6 +42,31 @@ pub(super) fn each_batch(
     batches.try_for_each(|batch| each(batch.map_err(io::Error::other)?))
 }
 
+/// Calls `each` with the cells of each row of a result.
+pub(super) fn each_text_row(batch: &RecordBatch, each: &mut RowCallback<'_>) -> io::Result<()> {
+    let to_bytes = |(field, column): (&FieldRef, &ArrayRef)| {
+        let bytes = match column.data_type() {
+            DataType::Binary => Ok(Arc::clone(column)),
+            _ => cast(column, &DataType::Utf8).and_then(|text| cast(&text, &DataType::Binary)),
+        };
+        bytes.map_err(|_| unconvertible(field))
+    };
+    let columns = batch.schema_ref().fields().iter().zip(batch.columns());
+    let columns = columns.map(to_bytes).collect::<io::Result<Vec<_>>>()?;
+    let columns: Vec<_> = columns.iter().map(AsArray::as_binary::<i32>).collect();
+
+    let mut cells = Vec::with_capacity(columns.len());
+    (0..batch.num_rows()).try_for_each(|row| {
+        cells.clear();
+        cells.extend(
+            columns
+                .iter()
+                .map(|it| it.is_valid(row).then(|| it.value(row))),
+        );
+        each(&cells)
+    })
+}
+
 /// Calls `each` with the values of each row. Instants are UTC strings with the suffix `utc`.
 pub(super) fn each_row(
     rows: &StagedRows<'_>,
@@ -77,7 +102,7 @@ pub(super) fn each_row(
 /// Omits Arrow's error, which can contain the value.
 fn unconvertible(field: &FieldRef) -> io::Error {
     let message = format!(
-        "column `{}` contains a value that cannot be converted for the database",
+        "column `{}` contains a value that cannot be exchanged with the database",
         field.name()
     );
     io::Error::new(ErrorKind::InvalidData, message)

@@ -5,3 +5,4 @@
 mod conformance;
 mod sink;
 mod source;
+mod support_matrix;

@@ -139,6 +139,7 @@ impl ScriptDialect for DuckDbDialect {
             ),
             StorageFormat::Parquet { .. } => format!("read_parquet({path}{by_name})"),
             StorageFormat::Arrow
+            | StorageFormat::Avro
             | StorageFormat::Delta
             | StorageFormat::Postgres { .. }
             | StorageFormat::Database { .. }

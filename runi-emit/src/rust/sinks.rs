@@ -45,9 +45,11 @@ pub(super) fn format(location: &DataLocation, body: &mut String) -> EmitResult<R
         }
         StorageFormat::Parquet {
             encryption_key: Some(_),
+            ..
         } => return Err(Unsupported::new("`encryption_key=`")),
         StorageFormat::Parquet { .. } => "Format::Parquet".into(),
         StorageFormat::Arrow => "Format::Arrow".into(),
+        StorageFormat::Avro => return Err(Unsupported::new("`type=avro`")),
         StorageFormat::Delta => "Format::Delta".into(),
         StorageFormat::Json { compression: own } => {
             RustCode::call("Format::Json", vec![compression(*own).into()])

@@ -360,14 +360,11 @@ impl<'a> TranslationScope<'a> {
         };
 
         match (ty, op) {
-            (DataType::Decimal { scale: places, .. }, "/") => self.typed(
-                &self.dialect.divide_decimals(
-                    (&a, scale(&left.ty)),
-                    (&b, scale(&right.ty)),
-                    *places,
-                ),
-                ty,
-            ),
+            (DataType::Decimal { scale: places, .. }, "/") => {
+                let (dividend, divisor) = ((&*a, scale(&left.ty)), (&*b, scale(&right.ty)));
+                let truncated = self.dialect.divide_decimals(dividend, divisor, places + 1);
+                self.typed(&format!("round({truncated}, {places})"), ty)
+            }
             // DuckDB would compute small decimals with 18 digits only.
             (DataType::Decimal { .. }, _) => {
                 let wide = if op == "*" {

@@ -284,12 +284,28 @@ impl Corrections {
     }
 }
 
+/// Arrow truncates a decimal quotient. With one more digit, the cast rounds it.
+fn divide(left: &ArrayRef, right: &ArrayRef) -> SqlResult<ArrayRef> {
+    let (DataType::Decimal128(_, left_scale), DataType::Decimal128(_, right_scale)) = (left.data_type(), right.data_type()) else {
+        return Ok(numeric::div(left, right)?);
+    };
+
+    let ty = numeric::div(&left.slice(0, 0), &right.slice(0, 0))?.data_type().clone();
+    let (dividend, divisor) = (cast(left, &DataType::Decimal256(76, left_scale + 1))?, cast(right, &DataType::Decimal256(76, *right_scale))?);
+    let quotient = numeric::div(&dividend, &divisor)?;
+    let rounded = cast(&quotient, &ty)?;
+    if rounded.null_count() > quotient.null_count() {
+        return exec_err!("a decimal has too many digits");
+    }
+    Ok(rounded)
+}
+
 fn checked(left: &ArrayRef, op: Operator, right: &ArrayRef) -> SqlResult<ArrayRef> {
     let values = match op {
         Operator::Plus => numeric::add(left, right)?,
         Operator::Minus => numeric::sub(left, right)?,
         Operator::Multiply => numeric::mul(left, right)?,
-        Operator::Divide => numeric::div(left, right)?,
+        Operator::Divide => divide(left, right)?,
         _ => numeric::rem(left, right)?,
     };
     if let DataType::Decimal128(precision, _) = values.data_type() {

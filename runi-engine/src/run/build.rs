@@ -180,6 +180,12 @@ impl StageBuilder<'_> {
         let new_rows = self.context.new_row_filter(&node.name).map(Arc::new);
         if let Some(contract) = &mut contract {
             contract.stage.new_rows.clone_from(&new_rows);
+            if let NodeKind::Source(source) = &node.kind {
+                contract
+                    .stage
+                    .deleted_field
+                    .clone_from(&source.location.shape.deleted);
+            }
 
             let key = contract.stage.binding.contract.primary_key();
             let is_upserted = matches!(node.kind, NodeKind::Source(_))

@@ -425,6 +425,8 @@ impl ResumePoint {
         let mut nodes = pipeline.nodes.iter();
         self.read.groups_by_file =
             sinks.upserts || nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
+        self.read.only_merges = sinks.only_merges;
+        self.read.applies_deletes = sinks.applies_deletes;
         self.read.on_rewrite = match (sinks.appends, self.accepts_gaps) {
             (false, _) => RewritePolicy::Reread,
             (true, true) => RewritePolicy::Skip,

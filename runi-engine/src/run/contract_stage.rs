@@ -70,6 +70,8 @@ pub(crate) struct ContractStage {
     pub(crate) repeated: Option<RepeatedRows>,
     /// The column that marks the before-images of rows in a CDC stream.
     old: Option<&'static str>,
+    /// The field of `deleted=`. Only for sources.
+    pub(crate) deleted_field: Option<String>,
     /// The rules that do not apply to the deletes of a sink.
     exempt_for_deletes: Option<RuleMask>,
     /// See [`SinkNode::duplicates_from`](runi_model::ir::SinkNode::duplicates_from).
@@ -196,6 +198,7 @@ impl ContractStage {
             freshness: freshness.map(|freshness| freshness.column.clone()),
             new_rows: None,
             repeated: None,
+            deleted_field: None,
             exempt_for_deletes: None,
             duplicates_from: None,
             across_files: None,
@@ -654,6 +657,27 @@ impl ContractStage {
         self.split_all(&rows, &verdicts.filter(&keep), output)
     }
 
+    /// A quarantined delete would leave an earlier, valid version of its row in the sinks.
+    fn check_deletes(&self, rows: &RowBatch, verdicts: &RuleVerdicts) -> Result<(), EngineError> {
+        let field = self.deleted_field.as_deref();
+        let deletes = field.and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt());
+        let Some(deletes) = deletes else {
+            return Ok(());
+        };
+        if (deletes.values() & &verdicts.rows_with(&self.quarantine)).count_set_bits() == 0 {
+            return Ok(());
+        }
+
+        Err(EngineError::Storage(runi_io::StorageError::BadInput {
+            source_name: self.meter.name().to_owned(),
+            file: "the change data feed".to_owned(),
+            message: "deletes a row that violates the contract of the source; move its rules to \
+                      the contract of the sink, where they do not apply to deletes, or reload with \
+                      `--full-refresh`"
+                .to_owned(),
+        }))
+    }
+
     fn split_all(
         &self,
         rows: &RowBatch,
@@ -677,6 +701,7 @@ impl ContractStage {
         if let Some(row) = failed.set_indices().next() {
             return Err(self.failure(rows, verdicts, row));
         }
+        self.check_deletes(rows, verdicts)?;
 
         let invalid = verdicts.rows_with(&self.invalidating);
         let new = match (&self.repeated, &self.new_rows) {

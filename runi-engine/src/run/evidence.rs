@@ -119,7 +119,10 @@ impl EvidenceParts {
         let is_hashed = !is_version_digest(&input.digest);
 
         match format {
-            StorageFormat::Parquet { .. } | StorageFormat::Delta | StorageFormat::Arrow => {
+            StorageFormat::Parquet { .. }
+            | StorageFormat::Delta
+            | StorageFormat::Arrow
+            | StorageFormat::Avro => {
                 self.has_typed_files = true;
                 let size = format!("{} {}", input.bytes, input.rows);
                 self.outline.push(labeled(&size));

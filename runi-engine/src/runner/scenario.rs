@@ -11,8 +11,8 @@ use runi_io::commit::OutputLocks;
 use runi_io::dataset::Resolution;
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::interval::{Interval, Period};
-use runi_model::ir::{Pipeline, SinkNode};
-use runi_model::record::{NotRun, NotRunReason, RunStatus};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
+use runi_model::record::{NotRun, NotRunReason, NotWritten, RunStatus};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,6 +23,11 @@ use std::time::{Duration, Instant};
 /// For a run whose outputs are locked by another run.
 const LOCK_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(32));
+
+/// For a merge that another writer has overtaken.
+const CONFLICT_RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(100))
+    .max_delay(Duration::from_secs(10))
+    .max_attempts(12);
 
 /// A [`RunnerEvent`](super::RunnerEvent) that can be sent to another thread.
 pub(super) enum Report {
@@ -293,6 +298,7 @@ fn with_retries(
 ) -> RunStatus {
     let mut failures = 0;
     let mut lock_backoff = LOCK_RETRY.backoff();
+    let mut conflict_backoff = CONFLICT_RETRY.backoff();
     let mut waiting_since: Option<Instant> = None;
 
     loop {
@@ -314,6 +320,9 @@ fn with_retries(
         let retry_in = if options.waits && is_locked {
             waiting_since.get_or_insert_with(Instant::now);
             Some(lock_backoff.next_delay())
+        } else if is_merge_conflict(pipeline, &outcome) {
+            waiting_since = None;
+            conflict_backoff.next().map(with_jitter)
         } else {
             waiting_since = None;
             failures += 1;
@@ -386,6 +395,39 @@ fn attempt(
         };
         run(pipeline, &options)
     })
+}
+
+/// Whether the run has only failed because other writers have overtaken its merges into Delta tables,
+/// and repeating it would not duplicate the rows of its other sinks.
+fn is_merge_conflict(pipeline: &Pipeline, outcome: &RunOutcome) -> bool {
+    let is_conflict = matches!(
+        outcome.error,
+        Some(EngineError::Storage(StorageError::Conflict { .. }))
+    );
+    let is_repeatable = |sink: &SinkNode| {
+        !sink.location.only_appends()
+            && (sink.route == RowRoute::Invalid
+                || sink.mode != WriteMode::Append
+                || pipeline.has_checkpoints())
+    };
+    let is_merge = |name: &String| {
+        let mut sinks = pipeline.sinks.iter();
+        sinks.any(|it| it.name == *name && it.mode.is_upsert() && it.location.format.is_versioned())
+    };
+
+    let unwritten = outcome.record.unwritten.iter();
+    let mut failed = unwritten.filter(|output| output.reason != NotWritten::Unchanged);
+    is_conflict
+        && failed.all(|output| {
+            matches!(output.reason, NotWritten::Conflict { .. }) && is_merge(&output.name)
+        })
+        && pipeline.sinks.iter().all(is_repeatable)
+}
+
+/// Between half and all of `delay`, so that the writers in a conflict do not collide again.
+fn with_jitter(delay: Duration) -> Duration {
+    let [random, ..] = uuid::Uuid::new_v4().into_bytes();
+    delay.mul_f64(0.5 + f64::from(random) / 510.0)
 }
 
 /// The delay before a failed run is retried. `None` if the retries are exhausted or the error is

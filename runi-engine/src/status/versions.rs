@@ -77,7 +77,7 @@ pub(super) fn observe(
         }
     };
 
-    if location.only_appends() {
+    if location.only_appends() || location.is_http_api() {
         return (Version::Unversioned.into(), Ok(None));
     }
     // An `update` by another client may leave no trace that the state could reveal.
@@ -110,7 +110,7 @@ pub(super) fn observe(
 
 /// The version that the storage itself reports, for a location that is only a part of a dataset.
 pub(super) fn observe_storage(location: &DataLocation, options: &RunOptions) -> Observation {
-    if location.only_appends() || location.format.is_database() {
+    if location.only_appends() || location.is_http_api() || location.format.is_database() {
         Version::Unversioned.into()
     } else if location.format.is_versioned() {
         table_version(location, options).into()

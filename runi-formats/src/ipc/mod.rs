@@ -3,3 +3,5 @@
 mod messages;
 pub(crate) mod read;
 pub(crate) mod write;
+
+pub use read::open;

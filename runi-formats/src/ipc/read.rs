@@ -24,9 +24,11 @@ use std::sync::{Arc, Mutex};
 
 const MAGIC: &[u8] = b"ARROW1";
 
+/// Opens Arrow IPC files, whatever the format of the source's location.
+///
 /// # Errors
 /// When a file is not valid Arrow IPC, or the contract does not allow its drift.
-pub(crate) fn open(
+pub fn open(
     spec: &SourceSpec<'_>,
     files: Vec<DataFile>,
     options: &ReadOptions,

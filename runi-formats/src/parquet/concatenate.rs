@@ -29,7 +29,8 @@ pub(crate) fn concatenate(
     let footer = read_footer(&first)?;
 
     let file = footer.file_metadata();
-    let properties = properties().set_key_value_metadata(file.key_value_metadata().cloned());
+    let properties = properties(runi_model::ir::Compression::Auto)
+        .set_key_value_metadata(file.key_value_metadata().cloned());
     let schema = file.schema_descr().root_schema_ptr();
     let mut writer = SerializedFileWriter::new(output, schema, Arc::new(properties.build()))?;
 

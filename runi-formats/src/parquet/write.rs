@@ -11,7 +11,7 @@ use parquet::arrow::ArrowSchemaConverter;
 use parquet::arrow::arrow_writer::{
     ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriter, ArrowWriterOptions, compute_leaves,
 };
-use parquet::basic::{Compression, LogicalType};
+use parquet::basic::{Compression, GzipLevel, LogicalType, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, KeyValue};
 use parquet::file::properties::{WriterProperties, WriterPropertiesBuilder};
@@ -20,6 +20,7 @@ use parquet::schema::types::{SchemaDescriptor, Type};
 use rayon::prelude::*;
 use runi_io::json;
 use runi_io::secret::FileKey;
+use runi_model::ir;
 use std::io::Write;
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ const GROUP_BYTES: usize = 24 * 1024 * 1024;
 /// unchanged outputs.
 const CREATED_BY: &str = "runi";
 
-/// Encodes rows as a Snappy-compressed Parquet file.
+/// Encodes rows as a Parquet file.
 pub struct ParquetEncoder {
     writer: SerializedFileWriter<HashingOutput>,
     factory: ArrowRowGroupWriterFactory,
@@ -41,6 +42,7 @@ pub struct ParquetEncoder {
     settings: Option<ColumnSettings>,
     schema: SchemaRef,
     mapping: ColumnMapping,
+    compression: ir::Compression,
     blocks: BlockBuffer,
     /// The current row group: for each column, the writers of its Parquet columns.
     group: Vec<Vec<ArrowColumnWriter>>,
@@ -55,13 +57,14 @@ impl ParquetEncoder {
         metadata: &[(String, String)],
         key: Option<&FileKey>,
         mapping: &ColumnMapping,
+        compression: ir::Compression,
     ) -> Result<Self, EncodeError> {
         let pairs = metadata
             .iter()
             .map(|(key, value)| KeyValue::new(key.clone(), value.clone()))
             .collect::<Vec<_>>();
         let mut properties =
-            properties().set_key_value_metadata((!pairs.is_empty()).then_some(pairs));
+            properties(compression).set_key_value_metadata((!pairs.is_empty()).then_some(pairs));
         if let Some(key) = key {
             properties = properties.with_file_encryption_properties(key.encryption()?);
         }
@@ -78,6 +81,7 @@ impl ParquetEncoder {
             settings,
             schema,
             mapping: mapping.clone(),
+            compression,
             blocks: BlockBuffer::new(fields.len()),
             group: Vec::new(),
             group_rows: 0,
@@ -90,7 +94,7 @@ impl ParquetEncoder {
     pub fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) -> Result<(), EncodeError> {
         if let Some(settings) = &mut self.settings {
             settings.learn_from(earlier);
-            let properties = settings.apply(properties());
+            let properties = settings.apply(properties(self.compression));
             self.factory = open(std::io::sink(), &self.schema, &self.mapping, properties)?.1;
         }
         Ok(())
@@ -165,7 +169,7 @@ impl ParquetEncoder {
             && settings.learn(self.groups, written.columns())
         {
             // The settings belong to the factory. Its writer is not used.
-            let properties = settings.apply(properties());
+            let properties = settings.apply(properties(self.compression));
             self.factory = open(std::io::sink(), &self.schema, &self.mapping, properties)?.1;
         }
         Ok(())
@@ -193,9 +197,16 @@ impl FileEncoder for ParquetEncoder {
     }
 }
 
-pub(super) fn properties() -> WriterPropertiesBuilder {
+pub(super) fn properties(compression: ir::Compression) -> WriterPropertiesBuilder {
+    let codec = match compression {
+        ir::Compression::Auto => Compression::SNAPPY,
+        ir::Compression::None => Compression::UNCOMPRESSED,
+        ir::Compression::Gzip => Compression::GZIP(GzipLevel::default()),
+        ir::Compression::Zstd => Compression::ZSTD(ZstdLevel::default()),
+    };
+
     WriterProperties::builder()
-        .set_compression(Compression::SNAPPY)
+        .set_compression(codec)
         .set_created_by(CREATED_BY.to_owned())
 }
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! workbook, ods   the cells of a sheet, row by row
+//! selection       the sheets of a source
 //! table           the range, merged cells, and the header
 //! value           the text of a cell, for the type of its field
 //! detect          the arguments that `runi contract gen` proposes
@@ -14,6 +15,7 @@
 mod common;
 mod detect;
 mod ods;
+mod selection;
 mod table;
 mod value;
 mod workbook;
@@ -41,9 +43,9 @@ use runi_io::source::{
 use runi_model::diagnostics::run::BAD_INPUT;
 use runi_model::diagnostics::shapes::{NO_SHEET, PROTECTED_WORKBOOK, WORKBOOK_TOO_LARGE};
 use runi_model::ir::{SheetOptions, ValueNotation};
+use selection::SelectedSheet;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use table::SheetHeader;
 use workbook::Workbook;
 
 /// The maximum size of a workbook. The compressed file stays in memory for random access.
@@ -64,6 +66,8 @@ enum WorkbookError {
     TooLarge(&'static str),
     /// The names of the sheets that it has.
     NoSheet(Vec<String>),
+    /// The source names no sheet, but another one has the same header as the first.
+    SeveralSheets,
 }
 
 const LONG_ROW: WorkbookError = WorkbookError::TooLarge("a row has more than 16 MiB of text");
@@ -84,6 +88,12 @@ impl WorkbookError {
             Self::TooLarge(limit) => (
                 WORKBOOK_TOO_LARGE,
                 format!("is too large: {limit}; divide it, or export the sheet as CSV"),
+            ),
+            Self::SeveralSheets => (
+                NO_SHEET,
+                "has several sheets with the same header; read all of them with `sheet=\"*\"`, \
+                 or name one with `sheet=`"
+                    .to_owned(),
             ),
             Self::NoSheet(names) => {
                 let wanted = sheet.name.as_ref().map_or_else(
@@ -152,11 +162,11 @@ pub(crate) fn open(
     let mut schema = spec.contract.map(contract_schema);
     let is_sensitive = spec.has_sensitive_fields();
     for file in files {
-        let SheetHeader { columns, first_row } = with_workbook(
+        let sheets = with_workbook(
             (spec.name, &file.name, sheet),
             text::read_decompressed(spec.name, &file, MAX_FILE + 1)?,
             |workbook| {
-                table::header(workbook, sheet, spec).map_err(|problem| match problem {
+                selection::select(workbook, sheet, spec).map_err(|problem| match problem {
                     // A sheet name can contain personal data.
                     WorkbookError::NoSheet(_) if is_sensitive => WorkbookError::NoSheet(Vec::new()),
                     other => other,
@@ -164,30 +174,22 @@ pub(crate) fn open(
             },
         )?;
 
-        let names: Vec<String> = columns.iter().map(|(_, name)| name.clone()).collect();
-        check_unique_columns(spec, &file, &names)?;
+        let names = all_columns(&sheets);
         let schema = schema.get_or_insert_with(|| text_schema(&names));
         let matched = match_columns(spec, schema, &names);
-        if spec.contract.is_some()
-            && !names.is_empty()
-            && matched.fields.iter().all(Option::is_none)
-        {
-            let message = format!(
-                "has no field of the contract in its header, which ends in row {first_row}; say \
-                 where the table is with `sheet=`, `range=` and `header=`, which \
-                 `runi contract gen` finds for a file"
-            );
-            return Err(spec.bad_input(&file.name, message));
-        }
-
         let in_path = path_columns::values(spec, &file, |name| {
             names.iter().any(|column| column == name)
         });
-        let drift = matched
-            .drift
-            .into_iter()
-            .filter(|drift| path_columns::remains(drift, &in_path));
-        drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
+
+        for selected in &sheets {
+            let label = match &selected.options.name {
+                Some(name) if sheets.len() > 1 && !is_sensitive => format!("{}#{name}", file.name),
+                _ => file.name.to_string(),
+            };
+            let drift = sheet_drift(spec, schema, &label, selected)?.into_iter();
+            let drift = drift.filter(|drift| path_columns::remains(drift, &in_path));
+            drifts.extend(drift.map(|drift| drift.in_file(several || sheets.len() > 1, &label)));
+        }
 
         if spec.needs(&in_path) {
             let ty = |field: &Option<usize>| {
@@ -195,16 +197,14 @@ pub(crate) fn open(
                     .and_then(|at| schema.fields().get(at))
                     .map_or(DataType::Utf8View, |f| f.data_type().clone())
             };
-            let columns = columns
-                .iter()
-                .map(|(column, _)| *column)
-                .zip(matched.fields.iter().map(ty))
-                .collect();
-            let plan = SheetPlan {
-                sheet: sheet.clone(),
+            let types: Vec<DataType> = matched.fields.iter().map(ty).collect();
+            let sheets = sheets.into_iter();
+            let plan = WorkbookPlan {
+                sheets: sheets
+                    .map(|it| SheetPlan::new(it, &names, &types))
+                    .collect(),
+                options: sheet.clone(),
                 notation: spec.location.notation(),
-                first_row,
-                columns,
             };
 
             let nulls = sheet.nulls.clone();
@@ -232,10 +232,58 @@ pub(crate) fn open(
     Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift))
 }
 
+/// The cells of each line: the columns of the first sheet, those that only later sheets have, and
+/// the field for the name of the sheet.
+fn all_columns(sheets: &[SelectedSheet]) -> Vec<String> {
+    let mut names = Vec::new();
+    for sheet in sheets {
+        for (position, name) in sheet.column_names().enumerate() {
+            let earlier = sheet.column_names().take(position).filter(|it| *it == name);
+            if names.iter().filter(|it| *it == name).count() <= earlier.count() {
+                names.push(name.clone());
+            }
+        }
+    }
+
+    let name_field = sheets.first().and_then(|it| it.options.name_field.clone());
+    if !names.is_empty() {
+        names.extend(name_field.filter(|field| !names.contains(field)));
+    }
+    names
+}
+
+/// Compares the header of one sheet with the contract. `label` names the sheet in errors.
+fn sheet_drift(
+    spec: &SourceSpec<'_>,
+    schema: &Schema,
+    label: &str,
+    sheet: &SelectedSheet,
+) -> Result<Vec<SchemaDrift>, StorageError> {
+    let names: Vec<String> = sheet.column_names().cloned().collect();
+    check_unique_columns(spec, label, &names)?;
+
+    let mut matched = match_columns(spec, schema, &names);
+    if spec.contract.is_some() && !names.is_empty() && matched.fields.iter().all(Option::is_none) {
+        let message = format!(
+            "has no field of the contract in its header, which ends in row {}; say where the \
+             table is with `sheet=`, `range=` and `header=`, which `runi contract gen` finds for \
+             a file",
+            sheet.header.first_row
+        );
+        return Err(spec.bad_input(label, message));
+    }
+
+    let name_field = sheet.options.name_field.as_ref();
+    matched.drift.retain(
+        |drift| !matches!(drift, SchemaDrift::Missing { field, .. } if Some(field) == name_field),
+    );
+    Ok(matched.drift)
+}
+
 /// Columns that the contract does not read may repeat.
 fn check_unique_columns(
     spec: &SourceSpec<'_>,
-    file: &DataFile,
+    label: &str,
     names: &[String],
 ) -> Result<(), StorageError> {
     let is_read = |name: &&str| {
@@ -250,7 +298,7 @@ fn check_unique_columns(
         .duplicate()
     {
         return Err(spec.bad_input(
-            &file.name,
+            label,
             format!("has the column `{name}` twice; if the header has two rows, write `header=2`"),
         ));
     }
@@ -276,23 +324,61 @@ fn match_columns(spec: &SourceSpec<'_>, schema: &Schema, names: &[String]) -> Co
 
 /// Which cells of one workbook become lines.
 #[derive(Debug)]
-pub(crate) struct SheetPlan {
-    sheet: SheetOptions,
+pub(crate) struct WorkbookPlan {
+    options: SheetOptions,
     notation: ValueNotation,
+    sheets: Vec<SheetPlan>,
+}
+
+#[derive(Debug)]
+struct SheetPlan {
+    options: SheetOptions,
     /// The row below the header, from 0.
     first_row: u32,
-    /// The columns of the sheet in their order, with the types of their fields.
-    columns: Vec<(u32, DataType)>,
+    /// Where each cell of a line comes from.
+    cells: Vec<CellOrigin>,
+}
+
+#[derive(Debug)]
+enum CellOrigin {
+    /// A column of the sheet, with the type of its field.
+    Column(u32, DataType),
+    /// The same text in all rows. It is empty for a column that only other sheets have.
+    Constant(String),
+}
+
+impl SheetPlan {
+    /// `names` and `types` describe the cells of a line.
+    fn new(sheet: SelectedSheet, names: &[String], types: &[DataType]) -> Self {
+        let SelectedSheet { options, header } = sheet;
+        let mut columns = header.columns;
+
+        let origin = |(name, ty): (&String, &DataType)| match columns
+            .iter()
+            .position(|(_, own)| own == name)
+        {
+            Some(position) => CellOrigin::Column(columns.remove(position).0, ty.clone()),
+            None if options.name_field.as_ref() == Some(name) => {
+                CellOrigin::Constant(options.name.clone().unwrap_or_default())
+            }
+            None => CellOrigin::Constant(String::new()),
+        };
+        Self {
+            cells: names.iter().zip(types).map(origin).collect(),
+            first_row: header.first_row,
+            options,
+        }
+    }
 }
 
 /// The lines of one workbook. The parsers cannot be suspended, so they run on a thread, which exits
 /// when the receiver is dropped.
 pub(crate) struct SheetLines {
-    plan: Arc<SheetPlan>,
+    plan: Arc<WorkbookPlan>,
     parts: Option<Receiver<Result<Vec<u8>, StorageError>>>,
 }
 
-impl LineConverter for SheetPlan {
+impl LineConverter for WorkbookPlan {
     fn open(self: Arc<Self>) -> Box<dyn LineReader> {
         Box::new(SheetLines {
             plan: self,
@@ -317,9 +403,12 @@ impl LineReader for SheetLines {
             let (source, name) = (Arc::clone(source), Arc::clone(file));
             let convert = move || {
                 let lines = |workbook: &mut Workbook| {
-                    table::lines(workbook, &plan, &mut |part| sender.send(Ok(part)).is_ok())
+                    let mut send = |part| sender.send(Ok(part)).is_ok();
+                    plan.sheets
+                        .iter()
+                        .try_for_each(|it| table::lines(workbook, it, &plan.notation, &mut send))
                 };
-                if let Err(error) = with_workbook((&source, &name, &plan.sheet), bytes, lines) {
+                if let Err(error) = with_workbook((&source, &name, &plan.options), bytes, lines) {
                     let _ = sender.send(Err(error));
                 }
             };

@@ -2,7 +2,7 @@
 
 use super::value::{CellFormatter, SheetValue};
 use super::workbook::{SheetCell, Workbook};
-use super::{LONG_ROW, MAX_ROW, SheetPlan, WorkbookError};
+use super::{CellOrigin, LONG_ROW, MAX_ROW, SheetPlan, WorkbookError};
 use arrow::datatypes::DataType;
 use runi_io::source::SourceSpec;
 use runi_model::ir::{MergedCells, SHEET_COLUMNS, SheetOptions, ValueNotation};
@@ -188,13 +188,13 @@ pub(super) fn header(
 pub(super) fn lines(
     workbook: &mut Workbook,
     plan: &SheetPlan,
+    notation: &ValueNotation,
     send: &mut dyn FnMut(Vec<u8>) -> bool,
 ) -> Result<(), WorkbookError> {
     let SheetPlan {
-        sheet,
-        notation,
+        options: sheet,
         first_row,
-        columns,
+        cells,
     } = plan;
     let formatter = CellFormatter {
         notation,
@@ -204,11 +204,13 @@ pub(super) fn lines(
 
     let (mut part, mut lines, mut last_row) = (Vec::new(), 0_u32, 0_u32);
     walk(workbook, sheet, sheet.merged, &mut |number, row| {
-        let has_value = |(column, _): &(u32, DataType)| {
-            row.get(column)
-                .is_some_and(|found| !found.is_copy && !found.value.is_blank())
+        let has_value = |origin: &CellOrigin| match origin {
+            CellOrigin::Column(column, _) => row
+                .get(column)
+                .is_some_and(|found| !found.is_copy && !found.value.is_blank()),
+            CellOrigin::Constant(_) => false,
         };
-        if number < *first_row || !columns.iter().any(has_value) {
+        if number < *first_row || !cells.iter().any(has_value) {
             return Ok(true);
         }
         if sheet.stop_at_empty && lines > 0 && number - 1 > last_row {
@@ -223,12 +225,15 @@ pub(super) fn lines(
         lines = number + 1;
 
         let start = part.len();
-        for (at, (column, ty)) in columns.iter().enumerate() {
+        for (at, origin) in cells.iter().enumerate() {
             part.extend((at > 0).then_some(b'\t'));
-            let text = row
-                .get(column)
-                .map(|found| formatter.format(found.value, ty, (number, *column)))
-                .unwrap_or_default();
+            let text = match origin {
+                CellOrigin::Column(column, ty) => row
+                    .get(column)
+                    .map(|found| formatter.format(found.value, ty, (number, *column)))
+                    .unwrap_or_default(),
+                CellOrigin::Constant(text) => text.into(),
+            };
             if text.bytes().all(|byte| byte >= b' ' && byte != b'\\') {
                 part.extend_from_slice(text.as_bytes());
             } else {

@@ -136,12 +136,8 @@ impl Workbook {
             .collect())
     }
 
-    /// Calls `each` with the rows of a sheet. Without a name, reads the first visible sheet.
-    pub(super) fn rows(
-        &mut self,
-        name: Option<&str>,
-        each: SheetRowCallback<'_>,
-    ) -> Result<(), WorkbookError> {
+    /// The exact name of a sheet, or of the first visible one.
+    pub(super) fn find_sheet(&mut self, name: Option<&str>) -> Result<String, WorkbookError> {
         let sheets = self.sheets()?;
         let is_wanted = |(own, is_visible): &&(String, bool)| {
             name.map_or(*is_visible, |name| {
@@ -157,6 +153,16 @@ impl Workbook {
                 sheets.into_iter().map(|(name, _)| name).collect(),
             ));
         };
+        Ok(name.clone())
+    }
+
+    /// Calls `each` with the rows of a sheet. Without a name, reads the first visible sheet.
+    pub(super) fn rows(
+        &mut self,
+        name: Option<&str>,
+        each: SheetRowCallback<'_>,
+    ) -> Result<(), WorkbookError> {
+        let name = &self.find_sheet(name)?;
 
         let mut rows = SheetRowCollector {
             each,

@@ -129,7 +129,7 @@ pub struct SourceFields {
     pub schema: SchemaRef,
     pub columns: Vec<Option<String>>,
     /// Whether a string column can be parsed as any field type. Plugin output is often untyped, or
-    /// only distinguishes numbers.
+    /// only distinguishes numbers, and database drivers send some numbers as strings.
     parses_strings: bool,
 }
 
@@ -142,7 +142,8 @@ impl SourceFields {
         source: &Schema,
     ) -> Result<(Self, Vec<SchemaDrift>), StorageError> {
         let bad = |message: String| spec.bad_input(display_name, message);
-        let parses_strings = matches!(spec.location.format, StorageFormat::Plugin(_));
+        let format = &spec.location.format;
+        let parses_strings = matches!(format, StorageFormat::Plugin(_)) || format.is_database();
         let mut seen = FxHashSet::default();
         if let Some(duplicate) = source
             .fields()

@@ -3,9 +3,11 @@
 
 mod topic;
 
-use crate::import::{ImportFormat, ImportInput, ImportOptions, import};
+use crate::check::remove_invalid_parts;
+use crate::import::arrow::from_schema;
+use crate::import::{ImportFormat, ImportInput, ImportOptions, import, key, select_contracts};
 use crate::{ImportError, ImportedContracts, table_contracts};
-use runi_io::connector::{Connectors, DiscoveredDatasets, TableDefinitions};
+use runi_io::connector::{Connectors, DiscoveredDatasets, TableDefinitions, TableSchema};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::ir::{DataLocation, MessageFormat, TableName};
 use std::collections::BTreeMap;
@@ -74,6 +76,13 @@ pub fn import_connection(
             return import_tables(&definitions, display_name, options)
                 .map(DiscoveredContracts::Tables);
         }
+        DiscoveredDatasets::Schemas {
+            selected,
+            all_tables,
+        } => {
+            return import_schemas(selected, &all_tables, display_name, options)
+                .map(DiscoveredContracts::Tables);
+        }
         DiscoveredDatasets::Topics(topics) => topics,
     };
 
@@ -95,17 +104,16 @@ fn import_tables(
     display_name: &str,
     options: &ImportOptions,
 ) -> Result<TableContracts, DiscoveryError> {
-    let tables = &definitions.all_tables;
-    if tables.is_empty() {
-        return Err(DiscoveryError::NoTables(display_name.to_owned()));
-    }
-
-    let qualified: Vec<TableName> = tables.iter().map(with_default_schema).collect();
+    let names = contract_names(&definitions.all_tables, display_name)?;
+    let qualified = names
+        .iter()
+        .map(|(table, name)| (with_default_schema(table), name.clone()));
     let options = ImportOptions {
         dialect: Some(definitions.dialect.to_owned()),
-        tables: table_contracts(&qualified),
+        tables: qualified.collect(),
         ..options.clone()
     };
+
     let input = ImportInput {
         name: display_name,
         bytes: definitions.sql.as_bytes(),
@@ -113,15 +121,56 @@ fn import_tables(
         options: &options,
     };
     let imported = import(ImportFormat::Sql, &input)?;
-
-    let names = tables
-        .iter()
-        .zip(&qualified)
-        .filter_map(|(table, qualified)| {
-            Some((table.clone(), options.tables.get(qualified)?.clone()))
-        })
-        .collect();
     Ok(TableContracts { imported, names })
+}
+
+fn import_schemas(
+    selected: Vec<TableSchema>,
+    all_tables: &[TableName],
+    display_name: &str,
+    options: &ImportOptions,
+) -> Result<TableContracts, DiscoveryError> {
+    let names = contract_names(all_tables, display_name)?;
+
+    let mut imported = ImportedContracts::default();
+    for table in selected {
+        let (mut contract, losses) = from_schema(&table.schema);
+        contract.name = names.get(&table.table).cloned().unwrap_or_default();
+        imported.losses.extend(losses.into_iter().map(|mut loss| {
+            loss.at = format!("{}.{}", contract.name, loss.at);
+            loss
+        }));
+
+        if !table.primary_key.is_empty() {
+            contract.keys.push(key(table.primary_key, true));
+        }
+        imported.contracts.push(contract);
+    }
+
+    let input = ImportInput {
+        name: display_name,
+        bytes: &[],
+        path: None,
+        options,
+    };
+    let imported = remove_invalid_parts(select_contracts("adbc", imported, options)?, &input)?;
+    Ok(TableContracts { imported, names })
+}
+
+fn contract_names(
+    tables: &[TableName],
+    display_name: &str,
+) -> Result<BTreeMap<TableName, String>, DiscoveryError> {
+    if tables.is_empty() {
+        return Err(DiscoveryError::NoTables(display_name.to_owned()));
+    }
+
+    let qualified: Vec<TableName> = tables.iter().map(with_default_schema).collect();
+    let names = table_contracts(&qualified);
+    let named = |(table, qualified): (&TableName, &TableName)| {
+        Some((table.clone(), names.get(qualified)?.clone()))
+    };
+    Ok(tables.iter().zip(&qualified).filter_map(named).collect())
 }
 
 /// The SQL importer puts a table without a schema into `public`.

@@ -1,4 +1,4 @@
-//! Imports the schemas of Arrow and Parquet files, including their metadata `runi:*`.
+//! Imports the schemas of Arrow, Avro and Parquet files, including their metadata `runi:*`.
 //!
 //! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
@@ -12,6 +12,7 @@ use arrow::ipc::reader::{FileReader, StreamReader};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::ConvertedType;
 use parquet::schema::types::SchemaDescriptor;
+use runi_formats::avro::AvroHeader;
 use runi_formats::parquet::int96;
 use runi_formats::typed::{guarded, with_variants_as_json};
 use runi_io::StorageError;
@@ -53,6 +54,10 @@ pub(super) fn read_schema(
         })?
         .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
         .map_err(|error| ImportError::unreadable("parquet", error.to_string(), None))?
+    } else if format == ImportFormat::AvroData {
+        let header = guarded("sample", &name, || Ok(AvroHeader::read(&file)))?;
+        let unreadable = |error| ImportError::unreadable("avro", format!("the file {error}"), None);
+        Schema::clone(header.map_err(unreadable)?.schema())
     } else {
         // The stream format does not begin with the magic bytes.
         let mut magic = [0_u8; 6];

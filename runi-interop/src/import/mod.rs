@@ -63,6 +63,8 @@ pub enum ImportFormat {
     Parquet,
     /// Arrow IPC files and streams.
     Arrow,
+    /// An Avro object container file.
+    AvroData,
 }
 
 impl ImportFormat {
@@ -80,6 +82,7 @@ impl ImportFormat {
         Self::Json,
         Self::Parquet,
         Self::Arrow,
+        Self::AvroData,
     ];
 
     /// The name of the format on the command line.
@@ -98,6 +101,7 @@ impl ImportFormat {
             Self::Json => "json",
             Self::Parquet => "parquet",
             Self::Arrow => "arrow",
+            Self::AvroData => "avro-data",
         }
     }
 
@@ -107,7 +111,12 @@ impl ImportFormat {
     pub fn is_sample(self) -> bool {
         matches!(
             self,
-            Self::Csv | Self::Spreadsheet | Self::Json | Self::Parquet | Self::Arrow
+            Self::Csv
+                | Self::Spreadsheet
+                | Self::Json
+                | Self::Parquet
+                | Self::Arrow
+                | Self::AvroData
         )
     }
 
@@ -140,6 +149,7 @@ impl ImportFormat {
             "jsonl" | "ndjson" => Self::Json,
             "parquet" => Self::Parquet,
             "arrow" | "arrows" | "feather" | "ipc" => Self::Arrow,
+            "avro" => Self::AvroData,
             _ => return None,
         })
     }
@@ -275,7 +285,8 @@ pub fn import(
         | ImportFormat::Spreadsheet
         | ImportFormat::Json
         | ImportFormat::Parquet
-        | ImportFormat::Arrow => sample::import(format, input),
+        | ImportFormat::Arrow
+        | ImportFormat::AvroData => sample::import(format, input),
     }?;
     remove_invalid_parts(imported, input)
 }
@@ -305,7 +316,7 @@ fn text<'b>(format: &'static str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Impor
 }
 
 /// Applies `--type` and `--name`: keeps only the requested contracts, and renames a single one.
-fn select_contracts(
+pub(crate) fn select_contracts(
     format: &'static str,
     mut imported: ImportedContracts,
     options: &ImportOptions,
@@ -368,7 +379,7 @@ fn select_contracts(
 }
 
 /// A key with the default policies.
-fn key(columns: Vec<String>, primary: bool) -> UniqueKey {
+pub(crate) fn key(columns: Vec<String>, primary: bool) -> UniqueKey {
     UniqueKey {
         columns,
         primary,

@@ -1,6 +1,7 @@
 //! Discovers the schemas of existing tables and topics, from which contracts are generated.
 
 use crate::error::StorageError;
+use arrow::datatypes::Schema;
 use runi_model::ir::{DataLocation, TableName};
 use std::fmt::Debug;
 
@@ -39,6 +40,12 @@ pub trait SchemaDiscovery: Debug + Send + Sync {
 pub enum DiscoveredDatasets {
     /// Tables are described together, because they can refer to each other.
     Tables(TableDefinitions),
+    /// Tables that are only known by their Arrow schemas.
+    Schemas {
+        selected: Vec<TableSchema>,
+        /// See [`TableDefinitions::all_tables`].
+        all_tables: Vec<TableName>,
+    },
     /// The names of topics. They are described one at a time, because samples can be large.
     Topics(Vec<String>),
 }
@@ -52,6 +59,15 @@ pub struct TableDefinitions {
     pub dialect: &'static str,
     /// All tables that the user may read, so that contract names do not depend on the selection.
     pub all_tables: Vec<TableName>,
+}
+
+/// The columns and the key of a table.
+#[derive(Debug)]
+pub struct TableSchema {
+    pub table: TableName,
+    pub schema: Schema,
+    /// Empty if the table has none.
+    pub primary_key: Vec<String>,
 }
 
 /// What the values of a topic look like.

@@ -36,7 +36,9 @@ mod redirect;
 mod registry;
 mod state;
 
-pub use discovery::{DiscoveredDatasets, SchemaDiscovery, TableDefinitions, TopicDescription};
+pub use discovery::{
+    DiscoveredDatasets, SchemaDiscovery, TableDefinitions, TableSchema, TopicDescription,
+};
 pub use drain::{contract_of, drain, read_all};
 pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches};
 pub use maintenance::{ColumnRewrite, ConvertValues, PendingCompaction, TableMaintenance};

@@ -68,6 +68,10 @@ pub struct ReadBefore {
     /// Whether the scenario may group or replace rows by `filename=`. It then needs all records of
     /// a file together, so a file that has grown counts as rewritten.
     pub groups_by_file: bool,
+    /// Whether all sinks merge, so that a changed row can replace its earlier version.
+    pub only_merges: bool,
+    /// Whether all sinks also have `delete=`, so that a deleted row can be removed.
+    pub applies_deletes: bool,
     files: ReadFiles,
     privacy: SourcePrivacy,
     /// The workspace.

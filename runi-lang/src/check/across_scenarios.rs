@@ -417,16 +417,20 @@ fn lost_labels(
     ) {
         return Vec::new();
     }
-    if matching == SourceColumnMatch::ByName && !has_raw_records && from.contract == source.contract
-    {
+    let is_same_reading =
+        from.contract == source.contract && from.name_fields == source.name_fields;
+    if matching == SourceColumnMatch::ByName && !has_raw_records && is_same_reading {
         return Vec::new();
     }
 
     let mut found = Vec::new();
     for column in &from.labeled {
+        let names = source.name_fields_like(from, &column.name);
+        let names = names.filter_map(|name| contract.field(name));
         let mut fields = matching
             .fields(&column.name, column.position, contract)
-            .into_iter();
+            .into_iter()
+            .chain(names);
         let Some((field, label)) = fields.find_map(|field| {
             Some((
                 field,

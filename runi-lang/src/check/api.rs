@@ -283,6 +283,8 @@ pub struct EndpointFacts {
     pub(crate) columns: Vec<(String, DataType)>,
     /// For a source, the fields of `filename=` and `file_modified=`.
     pub(crate) file_fields: Vec<String>,
+    /// For a source, the fields that receive the name of its file or sheet, by their argument.
+    pub(crate) name_fields: BTreeMap<String, String>,
     /// The labeled columns that a source reads, or that a sink writes unmasked.
     pub(crate) labeled: Vec<LabeledColumn>,
     /// For a sink, the columns that reveal which source cells are null.
@@ -328,6 +330,18 @@ pub(crate) struct GoldenInput {
 }
 
 impl EndpointFacts {
+    /// The fields of this source that receive the same file or sheet name as `field` of `other`.
+    pub(crate) fn name_fields_like<'a>(
+        &'a self,
+        other: &'a Self,
+        field: &'a String,
+    ) -> impl Iterator<Item = &'a String> {
+        let fields = self.name_fields.iter();
+        let same =
+            fields.filter(move |(argument, _)| other.name_fields.get(*argument) == Some(field));
+        same.map(|(_, own)| own)
+    }
+
     pub(crate) fn new(path: String, format: RecordFormat, at: SpanTarget) -> Self {
         Self {
             path,
@@ -341,6 +355,7 @@ impl EndpointFacts {
             is_inferred: false,
             columns: Vec::new(),
             file_fields: Vec::new(),
+            name_fields: BTreeMap::new(),
             labeled: Vec::new(),
             presences: Vec::new(),
             masked: Vec::new(),

@@ -185,6 +185,12 @@ fn source_facts(
     facts.view = source.view();
     let file_fields = endpoint.location.as_ref()?.shape.file_fields();
     facts.file_fields = file_fields.cloned().collect();
+    for argument in ["filename", "sheetname"] {
+        let field = source.args.text(argument);
+        facts
+            .name_fields
+            .extend(field.map(|field| (argument.to_owned(), field.to_owned())));
+    }
     if let Some(name) = checker.inferred_contract_name(source) {
         (facts.contract, facts.is_inferred) = (Some(name), true);
     }

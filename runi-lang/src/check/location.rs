@@ -4,6 +4,7 @@
 mod arguments;
 mod databases;
 mod defaults;
+mod http;
 mod plugin;
 mod shapes;
 mod topic;
@@ -184,6 +185,9 @@ pub(super) fn effective_path(
     }
 
     match (value("path"), value("table"), value("connection")) {
+        (Some(url), None, _) if matches!(scheme(&url), Some("http" | "https")) => {
+            url.split('?').next().map(str::to_owned)
+        }
         (Some(path), None, _) => Some(normalize_path(&path)),
         (Some(path), Some(table), None) => Some(
             DataLocation::in_file(
@@ -377,6 +381,7 @@ pub(crate) fn resolve_endpoint(
         arguments.location()
     };
     let location = location.map(|location| arguments.with_shape(location));
+    let location = location.map(|location| arguments.with_http_request(location));
     let mode = arguments.mode(location.as_ref());
 
     let found = arguments
@@ -403,8 +408,8 @@ pub(crate) fn resolve_endpoint(
     let per_batch = arguments.sink_flag("per_batch");
     let retract = arguments.sink_flag("retract");
     let time_travel = arguments.time_travel(location.as_ref());
-    if location.is_some() {
-        arguments.report_unknown();
+    if let Some(location) = &location {
+        arguments.report_unknown(location);
         arguments.report_fixed_overrides();
     }
 

@@ -68,6 +68,7 @@ impl ReaderColumns<'_> {
             RecordFormat::Csv { header: true, .. }
             | RecordFormat::Parquet
             | RecordFormat::Arrow
+            | RecordFormat::Avro
             | RecordFormat::Delta
             | RecordFormat::Database
             | RecordFormat::Postgres => is_required || contract.drift.missing == OnFail::Fail,

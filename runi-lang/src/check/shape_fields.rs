@@ -36,15 +36,22 @@ pub(super) fn check(
     };
 
     let shape = &location.shape;
+    let sheet_name = match &location.format {
+        StorageFormat::Spreadsheet(sheet) => &sheet.name_field,
+        _ => &None,
+    };
     for (key, name, ty) in [
+        ("sheetname", sheet_name, "string"),
         ("filename", &shape.filename, "string"),
         ("file_modified", &shape.file_modified, "timestamp"),
+        ("deleted", &shape.deleted, "boolean"),
     ] {
         let Some(name) = name else { continue };
         match (contract.field(name).map(|field| &field.ty), ty) {
             (None, _) => missing(key, name, ty),
             (Some(DataType::Unknown), _)
             | (Some(DataType::String), "string")
+            | (Some(DataType::Boolean), "boolean")
             | (Some(DataType::Timestamp { .. }), "timestamp") => {}
             (Some(other), _) => report(
                 format!("`{key}=` needs a {ty}, but `{name}` is {other}"),

@@ -28,7 +28,7 @@ pub(super) fn do_block(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<DoBlo
 }
 
 /// The first words of all actions except assignments.
-const VERBS: [&str; 5] = ["select", "with", "rename", "drop", "keep"];
+const VERBS: [&str; 7] = ["select", "with", "from", "table", "rename", "drop", "keep"];
 
 fn is_word(token: Option<&SyntaxToken>, word: &str) -> bool {
     token.is_some_and(|token| {
@@ -55,7 +55,7 @@ fn is_bracketed_query(tokens: &[SyntaxToken]) -> bool {
         .position(|token| token.kind() != SyntaxKind::LParen);
     inner.is_some_and(|at| {
         at > 0
-            && ["select", "with"]
+            && ["select", "with", "from"]
                 .iter()
                 .any(|verb| is_word(tokens.get(at), verb))
     })
@@ -68,7 +68,7 @@ fn action(cx: &mut LowerContext<'_>, body: &BodyText) -> Option<StepAction> {
         return Some(StepAction::Query(body.whole()));
     }
     match verb(tokens) {
-        Some("select" | "with") => Some(StepAction::Query(body.whole())),
+        Some("select" | "with" | "from" | "table") => Some(StepAction::Query(body.whole())),
         Some(verb @ ("drop" | "keep")) if is_word(tokens.get(1), "where") => {
             let Some(condition) = tokens.get(2..).and_then(|condition| body.part(condition)) else {
                 unreadable(cx, body.range, &format!("`{verb} where` needs a condition"));

@@ -175,6 +175,10 @@ impl LinkResolver for DiskLinks {
     }
 
     fn resolve(&self, path: &str) -> String {
+        // Like a link, a driver is another way to the same rows.
+        let native = runi_model::ir::native_address(path);
+        let path = native.as_deref().unwrap_or(path);
+
         match &self.root {
             Some(root) => Self::display_path(root, &self.follow(&root.join(path))),
             None => path.to_owned(),

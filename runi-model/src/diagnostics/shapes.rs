@@ -12,6 +12,8 @@ codes! {
     WORKBOOK_TOO_LARGE = "E2104", "workbook-too-large", Error;
     /// A character cannot be represented in the sink's encoding.
     NOT_ENCODABLE = "E2105", "not-encodable", Error;
+    /// An HTTP API has pages that its source cannot reach, or that never end.
+    UNREAD_PAGE = "E2106", "unread-page", Error;
 }
 
 #[must_use]

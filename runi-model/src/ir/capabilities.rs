@@ -3,7 +3,7 @@
 //! Code outside of a connector asks for these instead of naming a system. They live in the model,
 //! because the compiler needs them without any connector.
 
-use super::{MessageFormat, StorageFormat};
+use super::{DatabaseSystem, MessageFormat, StorageFormat};
 
 /// What a location can store, and how it can be read and written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,11 +74,15 @@ impl StorageFormat {
                 row(Files, Cells, Anywhere)
             }
             Self::Json { .. } => row(Files, Json, Nowhere),
-            Self::Arrow => row(Files, Arrow, Anywhere),
+            Self::Arrow | Self::Avro => row(Files, Arrow, Anywhere),
             Self::Parquet { .. } => row(Files, Parquet, Anywhere),
             Self::Delta => row(VersionedTable, Parquet, Anywhere),
             Self::Kafka(topic) if topic.format == MessageFormat::Json => row(Log, Json, Nowhere),
             Self::Kafka(_) => row(Log, Json, Anywhere),
+            Self::Database {
+                system: DatabaseSystem::Adbc,
+                ..
+            } => row(Database, Arrow, Anywhere),
             Self::Database { system, .. } => row(Database, Cells, system.spec().non_finite_floats),
             Self::Postgres { .. } => Capabilities {
                 stores_nul: false,

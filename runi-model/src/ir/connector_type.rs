@@ -46,6 +46,7 @@ const OTHER_TYPES: &[ConnectorType] = &[
         &[
             ("path", None),
             ("sheet", None),
+            ("sheetname", None),
             ("range", None),
             ("header", Some("true")),
             ("merged", Some("labels")),
@@ -63,8 +64,16 @@ const OTHER_TYPES: &[ConnectorType] = &[
             ("compression", Some("auto")),
         ],
     ),
-    available("parquet", &[("path", None), ("encryption_key", None)]),
+    available(
+        "parquet",
+        &[
+            ("path", None),
+            ("encryption_key", None),
+            ("compression", Some("auto")),
+        ],
+    ),
     available("arrow", &[("path", None)]),
+    available("avro", &[("path", None)]),
     available("delta", &[("path", None), ("table", None)]),
     available("postgres", &[("connection", None), ("table", None)]),
     ConnectorType {
@@ -86,7 +95,6 @@ const OTHER_TYPES: &[ConnectorType] = &[
     planned("iceberg"),
     planned("s3"),
     planned("http"),
-    planned("avro"),
     planned("mongodb"),
 ];
 

@@ -4,7 +4,7 @@
 //! `data/shop.db/orders`. So the rules for paths also hold for a database file, and each of its
 //! tables is a dataset of its own.
 
-use super::{DataLocation, NonFiniteFloats, SnowflakeUrl, StorageFormat, TableName};
+use super::{AdbcUrl, DataLocation, NonFiniteFloats, SnowflakeUrl, StorageFormat, TableName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -92,6 +92,13 @@ systems! {
         has_schemas: true,
         non_finite_floats: NonFiniteFloats::TopLevel,
     },
+    Adbc => SystemSpec {
+        name: "adbc",
+        title: "ADBC",
+        endpoint: SystemEndpoint::CustomUrl(|url| Some(AdbcUrl::parse(url)?.address())),
+        has_schemas: true,
+        non_finite_floats: NonFiniteFloats::Anywhere,
+    },
 }
 
 impl DatabaseSystem {
@@ -111,6 +118,12 @@ impl DatabaseSystem {
             .iter()
             .copied()
             .find(|system| system.name() == name)
+    }
+
+    /// The system whose canonical addresses have this scheme.
+    #[must_use]
+    pub fn of_scheme(scheme: &str) -> Option<Self> {
+        Self::parse(scheme.split_once('+').map_or(scheme, |(name, _)| name))
     }
 
     /// Detects the system from the first bytes of a database file.
@@ -148,6 +161,12 @@ impl DatabaseSystem {
     #[must_use]
     pub fn has_schemas(self) -> bool {
         self.spec().has_schemas
+    }
+
+    /// Whether Runi reaches the system through an ADBC driver that the user has installed.
+    #[must_use]
+    pub fn needs_driver(self) -> bool {
+        matches!(self, Self::Snowflake | Self::Adbc)
     }
 
     /// Whether a database is a local file, rather than the target of a connection.

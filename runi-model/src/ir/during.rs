@@ -33,6 +33,9 @@ impl DataLocation {
 
     fn narrow_to(&mut self, interval: Interval) {
         self.path = interval.in_path(&self.path);
+        if let Some(request) = &mut self.shape.http {
+            request.query = interval.in_path(&request.query);
+        }
         if let StorageFormat::Plugin(used) = &mut self.format {
             used.options
                 .values_mut()

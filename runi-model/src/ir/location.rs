@@ -51,9 +51,14 @@ pub enum StorageFormat {
         /// The reference of the secret that encrypts the files.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         encryption_key: Option<String>,
+        /// The codec of the pages that a sink writes. `Auto` is Snappy.
+        #[serde(default, skip_serializing_if = "Compression::is_auto")]
+        compression: Compression,
     },
     /// Arrow IPC files.
     Arrow,
+    /// Avro object container files.
+    Avro,
     /// A Kafka topic.
     Kafka(TopicOptions),
     Delta,
@@ -110,6 +115,10 @@ pub enum Compression {
 }
 
 impl Compression {
+    fn is_auto(&self) -> bool {
+        *self == Self::Auto
+    }
+
     /// Reads the value of `compression=`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
@@ -181,6 +190,7 @@ impl DataLocation {
                 StorageFormat::json(),
                 StorageFormat::parquet(),
                 StorageFormat::Arrow,
+                StorageFormat::Avro,
                 StorageFormat::Spreadsheet(SheetOptions::default()),
             ]
             .into_iter()
@@ -236,7 +246,7 @@ impl DataLocation {
     /// The reference of the secret that encrypts the files.
     #[must_use]
     pub fn encryption_key(&self) -> Option<&String> {
-        if let StorageFormat::Parquet { encryption_key } = &self.format {
+        if let StorageFormat::Parquet { encryption_key, .. } = &self.format {
             encryption_key.as_ref()
         } else {
             None
@@ -250,8 +260,7 @@ impl DataLocation {
     }
 }
 
-/// The schemes of object stores and web servers. They contain files in all formats, but no Delta
-/// tables yet.
+/// The schemes of object stores and web servers.
 pub const OBJECT_SCHEMES: [&str; 8] = ["s3", "s3a", "gs", "az", "abfs", "abfss", "http", "https"];
 
 /// The scheme of tables in PostgreSQL: `postgres://host:port/database/schema.table`.
@@ -280,7 +289,9 @@ pub fn database(url: &str) -> Option<String> {
 /// Whether a database URL embeds a password, which belongs in a secret.
 #[must_use]
 pub fn has_password(url: &str) -> bool {
-    userinfo(url).is_some_and(|user| user.contains(':')) || url.contains("password=")
+    userinfo(url).is_some_and(|user| user.contains(':'))
+        || url.contains("password=")
+        || super::AdbcUrl::parse(url).is_some_and(|url| url.has_credential())
 }
 
 /// The `user` or `user:password` before the host of a URL.
@@ -351,6 +362,7 @@ impl StorageFormat {
     pub fn parquet() -> Self {
         Self::Parquet {
             encryption_key: None,
+            compression: Compression::Auto,
         }
     }
 
@@ -364,6 +376,7 @@ impl StorageFormat {
             Self::Json { .. } => "json",
             Self::Parquet { .. } => "parquet",
             Self::Arrow => "arrow",
+            Self::Avro => "avro",
             Self::Kafka(_) => super::KAFKA,
             Self::Delta => "delta",
             Self::Database { system, .. } => system.name(),
@@ -386,6 +399,7 @@ impl StorageFormat {
             Self::Json { .. } => RecordFormat::Json,
             Self::Parquet { .. } => RecordFormat::Parquet,
             Self::Arrow => RecordFormat::Arrow,
+            Self::Avro => RecordFormat::Avro,
             Self::Kafka(_) => RecordFormat::Kafka,
             Self::Delta => RecordFormat::Delta,
             Self::Database { .. } => RecordFormat::Database,
@@ -408,6 +422,7 @@ pub enum RecordFormat {
     Json,
     Parquet,
     Arrow,
+    Avro,
     Kafka,
     Delta,
     Database,
@@ -425,6 +440,7 @@ impl RecordFormat {
             Self::Json => &["json", "jsonl", "ndjson"],
             Self::Parquet | Self::Delta => &["parquet"],
             Self::Arrow => &["arrow", "arrows", "ipc", "feather"],
+            Self::Avro => &["avro"],
             Self::Database | Self::Kafka | Self::Postgres | Self::Plugin => &[],
         }
     }
@@ -469,6 +485,7 @@ impl std::fmt::Display for RecordFormat {
             Self::Json => f.write_str("JSON"),
             Self::Parquet => f.write_str("Parquet"),
             Self::Arrow => f.write_str("Arrow"),
+            Self::Avro => f.write_str("Avro"),
             Self::Kafka => f.write_str("a Kafka topic"),
             Self::Delta => f.write_str("a Delta table"),
             Self::Database => f.write_str("a database table"),

@@ -3,6 +3,7 @@
 //! All references are resolved: names are node ids, reusable steps are expanded, contracts and
 //! masks are attached. The engine reads no files except the data.
 
+mod adbc;
 mod capabilities;
 mod cdc;
 mod column_match;
@@ -10,6 +11,7 @@ mod connector_type;
 mod database;
 mod during;
 mod golden;
+mod http;
 mod kafka;
 mod location;
 mod partitions;
@@ -23,6 +25,7 @@ mod stream;
 mod table_name;
 mod write_mode;
 
+pub use adbc::{AdbcUrl, native_address};
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
 pub use column_match::SourceColumnMatch;
@@ -30,6 +33,7 @@ pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
 pub use during::is_interval_template;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
+pub use http::{HttpRequest, Pagination, is_credential};
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
     Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,

@@ -18,6 +18,7 @@ impl DataLocation {
             StorageFormat::Json { compression } => ("jsonl", compression),
             StorageFormat::Parquet { .. } => ("parquet", Compression::None),
             StorageFormat::Arrow => ("arrow", Compression::None),
+            StorageFormat::Avro => ("avro", Compression::None),
             StorageFormat::Delta
             | StorageFormat::Postgres { .. }
             | StorageFormat::Database { .. }

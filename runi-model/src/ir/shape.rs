@@ -1,6 +1,6 @@
 //! File options: encodings, number and date notations, and where the records are in a file.
 
-use super::{DataLocation, RecordFormat, StorageFormat};
+use super::{DataLocation, HttpRequest, RecordFormat, StorageFormat};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
@@ -31,6 +31,12 @@ pub struct FileOptions {
     /// The version of a table that a source reads. `None` is the latest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<TimeTravel>,
+    /// The field that is true for the deleted rows of a change data feed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<String>,
+    /// Set if the source is an HTTP API rather than a static file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpRequest>,
 }
 
 /// Selects an earlier version of a table.
@@ -118,9 +124,12 @@ impl FileOptions {
         *self == Self::default()
     }
 
-    /// The names of the file metadata fields, which are not read from the file's content.
+    /// The names of the metadata fields, which are not read from the content of a file.
     pub fn file_fields(&self) -> impl Iterator<Item = &String> {
-        self.filename.iter().chain(&self.file_modified)
+        self.filename
+            .iter()
+            .chain(&self.file_modified)
+            .chain(&self.deleted)
     }
 }
 
@@ -191,6 +200,7 @@ impl ColumnLayout {
         let part = sheet
             .name
             .as_ref()
+            .filter(|_| sheet.pattern().is_none())
             .map(|name| hash(&name.trim().to_lowercase()));
         Self {
             kind: LayoutKind::Spreadsheet,

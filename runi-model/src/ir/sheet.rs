@@ -9,8 +9,11 @@ pub const SHEET_COLUMNS: u32 = 16_384;
 /// A table in a workbook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SheetOptions {
-    /// The sheet name. `None` selects the first visible sheet.
+    /// The sheet name, or a [pattern](Self::pattern). `None` selects the first visible sheet.
     pub name: Option<String>,
+    /// The field that gets the name of the sheet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_field: Option<String>,
     pub range: CellRange,
     /// The number of header rows.
     pub header: u8,
@@ -25,12 +28,22 @@ impl Default for SheetOptions {
     fn default() -> Self {
         Self {
             name: None,
+            name_field: None,
             range: CellRange::ALL,
             header: 1,
             merged: MergedCells::Labels,
             stop_at_empty: false,
             nulls: vec![String::new()],
         }
+    }
+}
+
+impl SheetOptions {
+    /// The name, if it has `*` or `?` and so selects all matching visible sheets. Excel allows
+    /// neither character in the name of a sheet.
+    #[must_use]
+    pub fn pattern(&self) -> Option<&str> {
+        self.name.as_deref().filter(|it| it.contains(['*', '?']))
     }
 }
 

@@ -25,8 +25,6 @@ pub struct SnowflakeUrl {
     pub warehouse: Option<String>,
     pub role: Option<String>,
     pub authenticator: SnowflakeAuthenticator,
-    /// A file of CA certificates to trust instead of the system's.
-    pub ca_file: Option<String>,
 }
 
 impl SnowflakeUrl {
@@ -75,7 +73,6 @@ impl SnowflakeUrl {
             warehouse: None,
             role: None,
             authenticator: SnowflakeAuthenticator::Password,
-            ca_file: None,
         };
 
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
@@ -85,7 +82,6 @@ impl SnowflakeUrl {
             {
                 ("warehouse", name) => found.warehouse = Some(name.to_owned()),
                 ("role", name) => found.role = Some(name.to_owned()),
-                ("sslrootcert", path) => found.ca_file = Some(path.to_owned()),
                 ("authenticator", name) => {
                     found.authenticator = match name.to_ascii_lowercase().as_str() {
                         "snowflake" => SnowflakeAuthenticator::Password,

@@ -59,6 +59,12 @@ impl WriteMode {
         }
     }
 
+    /// Whether new rows replace or end the stored ones with their key.
+    #[must_use]
+    pub fn is_upsert(&self) -> bool {
+        !self.key().is_empty()
+    }
+
     /// The columns that identify the rows which a new row replaces or ends.
     #[must_use]
     pub fn key(&self) -> &[String] {

@@ -20,7 +20,7 @@ const AFTER_FROM: &[&str] = &[
 ];
 
 /// The tables in the `from` clauses of a query and its subqueries, in order, each with its byte
-/// range. Common table expressions, table functions and qualified names are left out. A table
+/// range. Common table expressions, table functions and schemas are left out. A table
 /// parameter keeps its `$`.
 #[must_use]
 pub fn table_names(sql: &str) -> Vec<(String, Range<usize>)> {
@@ -52,11 +52,17 @@ pub fn table_names(sql: &str) -> Vec<(String, Range<usize>)> {
                 else {
                     continue;
                 };
-                let continues = tokens
-                    .get(at + 1)
-                    .is_some_and(|next| matches!(next.text, "(" | "."));
-                if !continues && scopes.iter().all(|scope| !scope.ctes.contains(&name)) {
-                    tables.push((name, token.start..token.start + token.text.len()));
+                let mut parts = tokens.get(at + 1..).unwrap_or_default();
+                let (mut last, mut name) = (token, name);
+                while let [period, part, rest @ ..] = parts
+                    && let Some(part_name) = part.name().filter(|_| period.text == ".")
+                {
+                    (last, name, parts) = (part, part_name, rest);
+                }
+
+                let is_call = parts.first().is_some_and(|next| next.text == "(");
+                if !is_call && scopes.iter().all(|scope| !scope.ctes.contains(&name)) {
+                    tables.push((name, last.start..last.start + last.text.len()));
                 }
             }
         }
@@ -150,6 +156,13 @@ impl Scope {
             ("with", _) if matches!(previous, "" | "(") => {
                 (self.clause, self.expects_name) = (Clause::With, true);
             }
+            ("from" | "table", Clause::None) if previous.is_empty() || self.is_cte => {
+                (self.clause, self.expects_name) = (Clause::From, true);
+            }
+            ("from", Clause::With) if !expected_name => {
+                (self.clause, self.expects_name) = (Clause::From, true);
+            }
+            ("from", Clause::From) if expected_name => self.expects_name = true,
             ("values", Clause::From) if expected_name => self.clause = Clause::None,
             ("recursive", Clause::With) | ("lateral", Clause::From) if expected_name => {
                 self.expects_name = true;
@@ -191,7 +204,9 @@ mod tests {
             ("select x is distinct from y from a", "a"),
             ("select 1 from a join b on x is not distinct from y", "a b"),
             ("select * from a, unnest(x), (values (1), (y)) v", "a"),
-            ("select * from a, lateral (select * from b), s.c", "a b"),
+            ("select * from a, lateral (select * from b), s.c", "a b c"),
+            ("from a select x", "a"),
+            ("with b as (from s.a) from b, (from c)", "a c"),
             (
                 "select * from \"Order\" join $lookup on true",
                 "Order $lookup",

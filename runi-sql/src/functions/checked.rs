@@ -13,10 +13,12 @@ use super::shared::strict_field;
 use super::temporal_input::accept_temporal_texts;
 use super::temporal_text::make_temporal_text_total;
 use crate::planner::rewrite_expressions;
-use arrow::array::{ArrayRef, AsArray, Datum, Decimal128Array, Scalar};
+use arrow::array::{Array, ArrayRef, ArrowNativeTypeOp, AsArray, Datum, Decimal128Array};
 use arrow::compute::kernels::numeric;
-use arrow::compute::{CastOptions, binary, cast_with_options};
-use arrow::datatypes::{DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type};
+use arrow::compute::{binary, try_binary};
+use arrow::datatypes::{
+    DataType as ArrowType, Decimal128Type, FieldRef, Float32Type, Float64Type, i256,
+};
 use arrow::error::ArrowError;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
@@ -159,9 +161,9 @@ fn replacement(
         Operator::Plus | Operator::Minus | Operator::Multiply => {
             integers || can_exceed_precision()?
         }
-        // Arrow scales the dividend by the divisor's digits, which can overflow if those are many.
-        Operator::Divide if matches!(right, ArrowType::Decimal128(_, 5..)) => {
-            can_exceed_precision()?
+        // Arrow truncates the quotient, so `round(1.0 / 6 * 3)` would be 0.
+        Operator::Divide if matches!(left, ArrowType::Decimal128(..)) => {
+            matches!(right, ArrowType::Decimal128(..))
         }
         Operator::Divide | Operator::Modulo => floats && !is_nonzero_literal(divisor),
         _ => false,
@@ -297,25 +299,62 @@ fn compute(op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef
     }
 }
 
-/// Divides 128-bit decimals in 256 bits, so that only the quotient must fit.
+/// Divides 128-bit decimals, and rounds a half away from zero, as PostgreSQL does.
 fn divide_decimals(left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef, ArrowError> {
-    let options = CastOptions {
-        safe: false,
-        ..CastOptions::default()
-    };
-    let widen = |operand: &dyn Datum| -> Result<Box<dyn Datum>, ArrowError> {
-        let (values, is_scalar) = operand.get();
-        let scale = values.as_primitive::<Decimal128Type>().scale();
-        let wide = cast_with_options(values, &ArrowType::Decimal256(76, scale), &options)?;
-        Ok(match is_scalar {
-            true => Box::new(Scalar::new(wide)),
-            false => Box::new(wide),
-        })
+    let ((left, is_left_scalar), (right, is_right_scalar)) = (left.get(), right.get());
+    let result = numeric::div(&left.slice(0, 0), &right.slice(0, 0))?;
+    let [left, right, result] =
+        [left, right, &*result].map(AsArray::as_primitive::<Decimal128Type>);
+
+    let overflow = || ArrowError::ArithmeticOverflow("a decimal has too many digits".to_owned());
+    let shift = i32::from(result.scale()) - i32::from(left.scale()) + i32::from(right.scale());
+    let power = |exponent: i32| i256::from_i128(10).checked_pow(exponent.max(0).unsigned_abs());
+    let (up, down) = power(shift).zip(power(-shift)).ok_or_else(overflow)?;
+    let small_factor = up.to_i128().filter(|_| shift >= 0);
+
+    let divide = |dividend: i128, divisor: i128| {
+        if divisor == 0 {
+            return Err(ArrowError::DivideByZero);
+        }
+        let quotient = match small_factor.and_then(|factor| dividend.checked_mul(factor)) {
+            Some(scaled) => rounded_quotient(scaled, divisor),
+            // Only the quotient has to fit into 128 bits.
+            None => i256::from_i128(dividend)
+                .checked_mul(up)
+                .zip(i256::from_i128(divisor).checked_mul(down))
+                .and_then(|(dividend, divisor)| rounded_quotient(dividend, divisor)?.to_i128()),
+        };
+        quotient.ok_or_else(overflow)
     };
 
-    let empty = numeric::div(&left.get().0.slice(0, 0), &right.get().0.slice(0, 0))?;
-    let quotient = numeric::div(&*widen(left)?, &*widen(right)?)?;
-    cast_with_options(&quotient, empty.data_type(), &options)
+    let quotients: Decimal128Array = match (is_left_scalar, is_right_scalar) {
+        (true, false) if left.is_null(0) => Decimal128Array::new_null(right.len()),
+        (true, false) => right.try_unary(|divisor| divide(left.value(0), divisor))?,
+        (false, true) if right.is_null(0) => Decimal128Array::new_null(left.len()),
+        (false, true) => left.try_unary(|dividend| divide(dividend, right.value(0)))?,
+        _ => try_binary(left, right, divide)?,
+    };
+    within_precision(Arc::new(
+        quotients.with_data_type(result.data_type().clone()),
+    ))
+}
+
+/// `None` after an overflow.
+fn rounded_quotient<T: ArrowNativeTypeOp>(dividend: T, divisor: T) -> Option<T> {
+    let magnitude = |value: T| match value.is_lt(T::ZERO) {
+        true => value.neg_checked().ok(),
+        false => Some(value),
+    };
+    let quotient = dividend.div_checked(divisor).ok()?;
+    let remainder = magnitude(dividend.sub_wrapping(quotient.mul_wrapping(divisor)))?;
+    if remainder.is_lt(magnitude(divisor)?.sub_wrapping(remainder)) {
+        return Some(quotient);
+    }
+
+    match dividend.is_lt(T::ZERO) == divisor.is_lt(T::ZERO) {
+        true => quotient.add_checked(T::ONE).ok(),
+        false => quotient.sub_checked(T::ONE).ok(),
+    }
 }
 
 /// The product of two decimal columns whose values all fit into 64 bits. It has at most 38 digits, so

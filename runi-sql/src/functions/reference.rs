@@ -81,6 +81,8 @@ const DESCRIBED: &[Description] = &[
     (Lists, "array_any_match(list, lambda x: condition)", "Whether an item satisfies the condition."),
     (Lists, "array_filter(list, lambda x: condition)", "The items that satisfy the condition."),
     (Lists, "array_transform(list, lambda x: value)", "The value for each item."),
+    (Lists, "list_mad(list)", "The median absolute deviation of the numbers, as a `double`."),
+    (Lists, "list_median(list)", "The median of the numbers, as a `double`."),
     (Lists, "list_mode(list)", "The most frequent item."),
     (Json, "json(string)", "Parses JSON."),
     (Json, "json_array_elements(json[, path])", "The items of an array: rows in a select list or in `from`, and otherwise a list."),

@@ -59,6 +59,10 @@ pub(super) fn expand_call(
         ("strftime", [first, second]) => Some(strftime(first, second, span, expander)?),
         ("time_bucket", [width, time]) => Some(time_bucket(width, time, span, expander)?),
         ("format", [format, values @ ..]) => Some(format_text(format, values, span, expander)?),
+        ("to_json", [Expr::Function(row)]) if row.name.to_string().eq_ignore_ascii_case("row") => {
+            plain_arguments(row).map(|values| row_to_json(&values, span))
+        }
+        ("to_json", [Expr::Tuple(values)]) => Some(row_to_json(&Vec::from_iter(values), span)),
         ("json_array", items) => Some(json_array(items, span, expander)?),
         ("json_object", entries) => {
             let fields = call_with("named_struct", span, entries.iter().copied().cloned());
@@ -72,6 +76,13 @@ pub(super) fn expand_call(
         _ => return expand_macro(call, &name, expander),
     };
     Ok(expanded)
+}
+
+/// PostgreSQL names the fields of an anonymous row `f1`, `f2` and so on.
+fn row_to_json(values: &[&Expr], span: Span) -> Expr {
+    let field = |(number, value): (u32, &&Expr)| [string(format!("f{number}")), (*value).clone()];
+    let row = call_with("named_struct", span, (1..).zip(values).flat_map(field));
+    call_with("to_json", span, [row])
 }
 
 /// The arguments of a call that has neither named arguments nor the clauses of an aggregate.
@@ -292,6 +303,8 @@ fn list_aggregate(
         Some("min") => "list_min($list)",
         Some("max") => "list_max($list)",
         Some("count") => "list_count($list)",
+        Some("median") => "list_median($list)",
+        Some("mode") => "list_mode($list)",
         Some("first") => "list_first($list)",
         Some("last") => "list_last($list)",
         _ => {

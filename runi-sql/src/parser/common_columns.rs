@@ -7,6 +7,7 @@
 //! wrong.
 
 use super::corrections::call;
+use super::resolve::constraint_of;
 use super::text::SqlText;
 use crate::messages::not_allowed;
 use datafusion::sql::sqlparser::ast::{
@@ -62,9 +63,23 @@ impl VisitorMut for CommonColumnMerger {
                 *select = merged;
             }
             (None, Some(span)) => return ControlFlow::Break(span),
-            (None, None) => {}
+            (None, None) => {
+                let joins = select.from.iter_mut().flat_map(|from| &mut from.joins);
+                for name in joins.flat_map(using_names) {
+                    name.0.drain(..name.0.len().saturating_sub(1));
+                }
+            }
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// The columns in the `using` of a join. The resolver may qualify one with its first table.
+pub(super) fn using_names(join: &mut Join) -> &mut [ObjectName] {
+    let is_merged = has_common_columns(join);
+    match constraint_of(&mut join.join_operator) {
+        Some(JoinConstraint::Using(names)) if is_merged => names,
+        _ => &mut [],
     }
 }
 
@@ -190,8 +205,10 @@ impl JoinedTables {
 
         let mut conditions = Vec::new();
         for name in names {
-            let name = name.0.first()?.as_ident()?;
-            let column = self.common_column(name)?;
+            let (name, qualifier) = name.0.split_last()?;
+            let name = name.as_ident()?;
+            let column =
+                self.common_column(name, qualifier.first().and_then(|it| it.as_ident()))?;
             let right = Expr::CompoundIdentifier(vec![table.clone(), name.clone()]);
             conditions.push(binary(
                 column.value.clone(),
@@ -211,12 +228,15 @@ impl JoinedTables {
     }
 
     /// The column of the tables so far. `None` if several tables can have it.
-    fn common_column(&mut self, name: &Ident) -> Option<&mut CommonColumn> {
+    fn common_column(&mut self, name: &Ident, owner: Option<&Ident>) -> Option<&mut CommonColumn> {
+        let may_own = |table: &&Ident| owner.is_none_or(|owner| owner.value == table.value);
+        let candidates: Vec<Ident> = self.tables.iter().filter(may_own).cloned().collect();
+
         let index = match (
             self.common
                 .iter()
                 .position(|common| common.name.value == name.value),
-            self.tables.as_slice(),
+            candidates.as_slice(),
         ) {
             (Some(index), _) => index,
             (None, [only]) => {

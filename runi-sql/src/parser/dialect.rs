@@ -114,7 +114,7 @@ impl Dialect for RuniDialect {
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         use Token::{
             Ampersand, Arrow, ArrowAt, AtArrow, HashArrow, HashLongArrow, LongArrow, Pipe,
-            Question, ShiftLeft, ShiftRight, StringConcat,
+            Question, QuestionAnd, QuestionPipe, ShiftLeft, ShiftRight, StringConcat,
         };
         let next = parser.peek_token_ref();
         if next.token == Token::Caret {
@@ -134,6 +134,8 @@ impl Dialect for RuniDialect {
                 | LongArrow
                 | Pipe
                 | Question
+                | QuestionAnd
+                | QuestionPipe
                 | ShiftLeft
                 | ShiftRight
                 | StringConcat

@@ -5,7 +5,8 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
 
 pub(super) const BLANK: Token = Token::Whitespace(Whitespace::Space);
 
-/// - `**` becomes `^`.
+/// - `table t` becomes `from t`.
+/// - `**` becomes `^`, and the two characters of `?&` and `?|` become one token.
 /// - The trailing comma in `(values (1), (2),)` is removed.
 /// - `[not] materialized` is only a hint, and is removed.
 /// - `member`, and a method such as `.trim()`, become ordinary names.
@@ -22,6 +23,18 @@ pub(super) fn rewrite_keywords(tokens: &mut [TokenWithSpan]) {
                     && first.span.end == second.span.start =>
             {
                 (first.token, second.token) = (Token::Caret, BLANK);
+            }
+            [first, ..] if start == 0 && is(first, Keyword::TABLE) => {
+                first.token = Token::make_keyword("FROM");
+            }
+            [first, second, ..]
+                if first.token == Token::Question && first.span.end == second.span.start =>
+            {
+                match second.token {
+                    Token::Ampersand => (first.token, second.token) = (Token::QuestionAnd, BLANK),
+                    Token::Pipe => (first.token, second.token) = (Token::QuestionPipe, BLANK),
+                    _ => {}
+                }
             }
             [row, comma, close, ..]
                 if row.token == Token::RParen

@@ -97,11 +97,14 @@ fn expand_binary(
         BinaryOperator::PGStartsWith => "starts_with",
         BinaryOperator::HashArrow => "json_extract_path",
         BinaryOperator::HashLongArrow => "json_extract_path_text",
-        BinaryOperator::Question => {
+        BinaryOperator::Question | BinaryOperator::QuestionAnd | BinaryOperator::QuestionPipe => {
+            let template = match op {
+                BinaryOperator::QuestionAnd => "jsonb_exists_all($json, $key)",
+                BinaryOperator::QuestionPipe => "jsonb_exists_any($json, $key)",
+                _ => "jsonb_exists($json, $key)",
+            };
             let args = [("json", &*left), ("key", &*right)];
-            return expander
-                .expr("jsonb_exists($json, $key)", right.span(), &args)
-                .map(Some);
+            return expander.expr(template, right.span(), &args).map(Some);
         }
         BinaryOperator::Overlaps => return overlaps(left, right, expander).map(Some),
         BinaryOperator::Custom(name) if name == BETWEEN_SYMMETRIC => {

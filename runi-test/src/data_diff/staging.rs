@@ -12,8 +12,8 @@ use runi_io::source::{ReadOptions, SourceSpec};
 use runi_io::temp::TempDirectory;
 use runi_model::glob::literal_prefix;
 use runi_model::ir::{
-    DataLocation, NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat,
-    StorageKind, path_in_location,
+    Compression, DataLocation, NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode,
+    StorageFormat, StorageKind, path_in_location,
 };
 use runi_sql::RunClock;
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ impl Staging {
     /// Files keep their format, so that readers see the same cells. Anything else becomes local.
     fn sink_location(&self, side: Side, sink: &SinkNode) -> Option<DataLocation> {
         let path = self.path(side, &sink.location.path)?;
-        Some(if is_mirrored(&sink.location) {
+        let mut location = if is_mirrored(&sink.location) {
             DataLocation {
                 path,
                 ..sink.location.clone()
@@ -79,7 +79,13 @@ impl Staging {
             DataLocation::new(path, StorageFormat::Delta)
         } else {
             DataLocation::new(path + ".parquet", StorageFormat::parquet())
-        })
+        };
+
+        // The files are read back at once and then deleted.
+        if let StorageFormat::Parquet { compression, .. } = &mut location.format {
+            *compression = Compression::None;
+        }
+        Some(location)
     }
 
     /// Points a source at what `sink` has staged.

@@ -13,7 +13,7 @@ import threading
 
 import pyarrow
 import pytest
-from deltalake import write_deltalake
+from deltalake import DeltaTable, write_deltalake
 
 from support.proxies import Cut, Proxied
 from support.workspace import (
@@ -391,13 +391,31 @@ def test_concurrent_commit(start_case, mode):
             ),
         )
     ):
-        if mode == "append":
-            case.run("run")
-        else:
+        if mode == "overwrite":
             case.fails(5, "E0816", "another writer", "`runi run copy --force`")
             assert case.rows() == case.old + [theirs]
+        else:
+            case.run("run")
     case.all = case.all + [theirs] * (mode != "overwrite")
     case.recovers()
+
+
+def test_a_conflicting_merge_is_replanned(start_case):
+    """Another program merges one of the same keys, just before Runi commits."""
+    case = start_case(mode="merge")
+    address = f"s3://bucket/{case.name}/orders"
+    table = DeltaTable(address, storage_options=case.bucket.reader)
+    theirs = pyarrow.table({"id": [case.new[-1][0], 100], "amount": [-1, 100]})
+
+    def merge(_):
+        columns = {"id": "s.id", "amount": "s.amount"}
+        merger = table.merge(theirs, "s.id = t.id", "s", "t")
+        merger.when_matched_update(columns).when_not_matched_insert(columns).execute()
+
+    with case.s3.following(when(at(0, of=is_publish), merge)):
+        case.run("run")
+
+    assert case.rows() == case.all + [(100, 100)]
 
 
 def test_concurrent_object_write(start_case):

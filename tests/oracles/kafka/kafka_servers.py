@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import socket
 import socketserver
 import struct
 import threading
@@ -218,3 +219,42 @@ class BrokerRequest(socketserver.StreamRequestHandler):
                 key, _, number, name_length = struct.unpack(">hhih", request[:10])
                 answer = self.answer(key, request[10 + name_length :])
                 self.wfile.write(struct.pack(">ii", len(answer) + 4, number) + answer)
+
+
+class TlsProxy(socketserver.ThreadingTCPServer):
+    """Terminates TLS in front of a broker. `ports` maps the ports of all brokers to their proxies."""
+
+    def __init__(self, port, context, ports):
+        super().__init__(("127.0.0.1", 0), TlsConnection)
+        self.port, self.context, self.ports = port, context, ports
+        ports[port] = self.server_address[1]
+
+
+class TlsConnection(socketserver.BaseRequestHandler):
+    def handle(self):
+        with (
+            contextlib.suppress(OSError),
+            self.server.context.wrap_socket(self.request, server_side=True) as client,
+            socket.create_connection(("127.0.0.1", self.server.port)) as broker,
+        ):
+            while request := read_frame(client):
+                broker.sendall(request)
+                client.sendall(self.advertise_proxies(read_frame(broker)))
+
+    def advertise_proxies(self, response):
+        # Both host names have the same length, so the frame keeps its size.
+        for broker, proxy in self.server.ports.items():
+            response = response.replace(
+                b"127.0.0.1" + broker.to_bytes(4), b"localhost" + proxy.to_bytes(4)
+            )
+        return response
+
+
+def read_frame(connection):
+    """A request or a response with its length prefix. Empty at the end of the stream."""
+    frame = b""
+    while missing := 4 + int.from_bytes(frame[:4]) * (len(frame) >= 4) - len(frame):
+        if not (received := connection.recv(missing)):
+            return b""
+        frame += received
+    return frame

@@ -8,6 +8,7 @@ import importlib
 import json
 import math
 import os
+import ssl
 import subprocess
 import sys
 import time
@@ -17,6 +18,7 @@ from pathlib import Path
 
 import grpc_tools
 import pytest
+import trustme
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.schema_registry import (
     Schema,
@@ -28,7 +30,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from deltalake import DeltaTable
 from grpc_tools import protoc
-from kafka_servers import Broker, Registry, start
+from kafka_servers import Broker, Registry, TlsProxy, start
 
 from support.workspace import (
     Workspace,
@@ -567,6 +569,42 @@ def test_sasl_login_and_read_committed(kafka):
     )
     kafka.run("run")
     assert [row["_offset"] for row in kafka.table("rows", "_offset")] == [2, 4, 9]
+
+
+@pytest.mark.parametrize(
+    ("host", "is_trusted", "code"),
+    [("localhost", True, 0), ("localhost", False, 4), ("example.com", True, 4)],
+)
+def test_tls(kafka, monkeypatch, tmp_path, host, is_trusted, code):
+    authority, context = (
+        trustme.CA(),
+        ssl.create_default_context(ssl.Purpose.CLIENT_AUTH),
+    )
+    authority.issue_cert(host).configure_cert(context)
+    (authority if is_trusted else trustme.CA()).cert_pem.write_to_path(
+        tmp_path / "ca.pem"
+    )
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+
+    ports = {}
+    for broker in kafka.brokers.split(","):
+        start(TlsProxy(int(broker.split(":")[1]), context, ports))
+    kafka.workspace()
+    url = f"kafka://localhost:{min(ports.values())}?tls=true"
+    kafka.write(
+        "Runi.toml",
+        f'[workspace]\nname = "shop"\n[env.dev.connections.bus]\nurl = "{url}"\n',
+    )
+    kafka.write("contracts/row.contract", "Contract: Row\n  id int64\n")
+    topic = f"tls_{uuid.uuid4().hex}"
+    kafka.send(topic, '{"id": 7}')
+
+    output = kafka.load(topic, "contract=Row, stream=false", code=code)
+
+    if code == 0:
+        assert [row["id"] for row in kafka.table("rows", "id")] == [7]
+    else:
+        assert "certificate" in output, output
 
 
 def test_streams_in_a_cluster(kafka):

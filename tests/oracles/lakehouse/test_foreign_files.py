@@ -114,3 +114,18 @@ def test_init_takes_a_partitioned_directory_for_one_source(workspace):
     assert (
         parquet.read_table(workspace.root / "new/out/sales.parquet").to_pylist() == rows
     )
+
+
+@pytest.mark.parametrize(
+    ("compression", "codec"),
+    [("auto", "SNAPPY"), ("none", "UNCOMPRESSED"), ("gzip", "GZIP"), ("zstd", "ZSTD")],
+)
+def test_a_parquet_sink_uses_its_codec(workspace, compression, codec):
+    parquet.write_table(pyarrow.table({"v": ["a"]}), workspace.root / "in.parquet")
+    sink = f'  @sink(type=parquet, path="out.parquet", compression={compression}, name=packed)'
+
+    copy(workspace, "in.parquet", "string", sink)
+
+    file = parquet.ParquetFile(workspace.root / "out.parquet")
+    assert file.metadata.row_group(0).column(0).compression == codec
+    assert file.read()["v"].to_pylist() == ["a"]

@@ -1,12 +1,14 @@
 """Trino reads the Delta tables that Runi writes, and maintains and changes them between loads."""
 
 import json
+import random
 
+import pyarrow
 import pytest
 from deltalake import DeltaTable
 
 from support.loads import TABLE, Loader
-from support.workspace import Workspace
+from support.workspace import Workspace, delta
 
 each_load = pytest.mark.parametrize("kind", ["append", "merge", "intervals"])
 
@@ -213,3 +215,79 @@ def test_trino_reads_a_table_that_runi_has_maintained(loader, trino):
 
     loader.run(*loader.command(1, 5))
     assert_ids(loader, trino, [1, 2, 3, 4, 5])
+
+
+@pytest.mark.parametrize("kind", ["merge"])
+def test_three_writers_agree_after_random_interleavings(loader, trino, s3, seed):
+    rng = random.Random(seed)
+    expected = dict.fromkeys([1, 2, 3, 4], "new")
+    table = lambda: DeltaTable(TABLE, storage_options=s3.reader)
+
+    for step in range(5, 35):
+        id, v = rng.randrange(1, 12), f"v{step}"
+        writer, action = (
+            rng.choice(["runi", "trino", "delta-rs"]),
+            rng.choice(["upsert", "delete", "compact"]),
+        )
+
+        match writer, action:
+            case "runi", "compact":
+                loader.run("table", "compact", TABLE, "--yes")
+            case "runi", _:
+                action = "upsert"
+                loader.deliver(step, id, v=v)
+                loader.run("run")
+            case "trino", "upsert" if id in expected:
+                trino.query(f"update t set v = '{v}' where id = {id}")
+            case "trino", "upsert":
+                trino.query(f"insert into t (id, day, v) values ({id}, {step}, '{v}')")
+            case "trino", "delete":
+                trino.query(f"delete from t where id = {id}")
+            case "trino", "compact":
+                trino.query("alter table t execute optimize")
+            case "delta-rs", "upsert":
+                row = pyarrow.table({"id": [id], "day": [step], "v": [v]})
+                merge = table().merge(row, "s.id = t.id", "s", "t")
+                columns = {name: f"s.{name}" for name in row.column_names}
+                merge.when_matched_update(columns).when_not_matched_insert(
+                    columns
+                ).execute()
+            case "delta-rs", "delete":
+                table().delete(f"id = {id}")
+            case "delta-rs", "compact":
+                table().optimize.compact()
+
+        if action == "upsert":
+            expected[id] = v
+        elif action == "delete":
+            expected.pop(id, None)
+
+    rows = [list(row) for row in sorted(expected.items())]
+    assert trino.query("select id, v from t order by id") == rows
+    read = delta(TABLE, s3.reader).to_pylist()
+    assert sorted([it["id"], it["v"]] for it in read) == rows
+    source = f'@source(type=delta, path="{TABLE}", contract=Row)'
+    sink = '@sink(type=json, path="copy.jsonl")'
+    loader.write(
+        "features/copy.dsl", f"Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"
+    )
+    loader.run("run", "copy")
+    copied = map(json.loads, loader.read("copy.jsonl").splitlines())
+    assert sorted([it["id"], it["v"]] for it in copied) == rows
+
+
+def test_statistics_of_long_decimals_do_not_hide_rows(runi, s3, trino, tmp_path):
+    values = ["-1.234567890123456789", "1.234567890123456789"]
+    files = {
+        "Runi.toml": '[workspace]\nname = "decimals"\n',
+        "contracts/row.contract": "Contract: Row\n  d  decimal(38, 18)\n",
+        "features/f.dsl": f'Feature: F\n\nScenario: S\n  @source(type=csv, path="in.csv", contract=Row)\n  @sink(type=delta, path="{TABLE}")\n',
+        "in.csv": "\n".join(["d", *values]),
+    }
+    Workspace(runi, tmp_path, files, s3.settings).run("run")
+    trino.register("t", TABLE)
+
+    for value in values:
+        assert trino.query(f"select count(*) from t where d = decimal '{value}'") == [
+            [1]
+        ]

@@ -1,19 +1,19 @@
 """Snowflake sources and sinks against the fakesnow emulator, not Snowflake itself.
 
-The official driver reads the tables. `SnowflakeProxy` completes the protocol.
+Runi uses the ADBC driver, and the tests read the tables with the Python connector.
+`SnowflakeProxy` completes the protocol.
 """
 
-import base64
 import json
 import os
 import shutil
 import signal
+import subprocess
 import threading
 import uuid
-from datetime import UTC, datetime, time
+from datetime import UTC, datetime
 from decimal import Decimal
 
-import pyarrow as pa
 import pytest
 import snowflake.connector
 from cryptography.hazmat.primitives.serialization import (
@@ -21,18 +21,14 @@ from cryptography.hazmat.primitives.serialization import (
     NoEncryption,
     PrivateFormat,
 )
-from snowflake.connector.arrow_context import ArrowConverterContext
-from snowflake.connector.nanoarrow_arrow_iterator import PyArrowRowIterator
 
 from support.conformance import assert_conforms
 from support.databases import contract, scenario
 from support.snowflake_proxy import (
-    AUTHORITY,
     KEY,
     TURN,
     SnowflakeProxy,
     failure,
-    stream,
 )
 from support.workspace import (
     COMMAND_TIMEOUT_SECONDS,
@@ -46,6 +42,9 @@ ORDERS = 'type=csv, path="in.csv", contract=Order'
 OUT = '  @sink(type=json, path="out.jsonl")\n'
 
 
+pytestmark = pytest.mark.usefixtures("adbc_drivers")
+
+
 @pytest.fixture(autouse=True)
 def no_system_proxy(monkeypatch):
     for name in list(os.environ):
@@ -56,26 +55,22 @@ def no_system_proxy(monkeypatch):
 class Warehouse(Workspace):
     """A workspace with an empty database."""
 
-    def __init__(
-        self, runi, fakesnow, root, contracts, scenarios, cloud="S3", is_hostile=False
-    ):
+    def __init__(self, runi, fakesnow, root, contracts, scenarios, is_hostile=False):
         self.proxy, self.name = (
-            SnowflakeProxy(fakesnow, cloud, is_hostile),
+            SnowflakeProxy(fakesnow, is_hostile),
             f"shop_{uuid.uuid4().hex}",
         )
-        self.url = f"snowflake://ann@acme-main/{self.name}?warehouse=small&role=loader&sslrootcert={root}/ca.pem"
+        self.url = f"snowflake://ann@acme-main/{self.name}?warehouse=small&role=loader"
         key = KEY.private_bytes(
             Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
         ).decode()
         settings = {
             "SHOP_PASSWORD": key,
             "TZ": "Asia/Tokyo",
-            "HTTPS_PROXY": f"http://127.0.0.1:{self.proxy.server_port}",
-        }
+        } | self.proxy.environment(root)
         files = {
             "contracts/all.contract": contracts,
             "features/all.dsl": "Feature: All\n" + scenarios,
-            "ca.pem": AUTHORITY.cert_pem.bytes().decode(),
         }
         super().__init__(
             runi, root, files | {"Runi.toml": manifest("warehouse", self.url)}, settings
@@ -130,7 +125,7 @@ def test_conformance(runi, fakesnow, tmp_path):
         "snowflake",
         RUNI_TEST_DATABASE_URL=warehouse.url,
         RUNI_TEST_PASSWORD=warehouse.env["SHOP_PASSWORD"],
-        HTTPS_PROXY=warehouse.env["HTTPS_PROXY"],
+        **warehouse.proxy.environment(tmp_path),
     )
     assert not warehouse.proxy.problems
 
@@ -203,89 +198,6 @@ def test_every_type(runi, fakesnow, tmp_path):
     assert not workspace.proxy.sessions, "a session was left open"
 
 
-def test_encodings(runi, fakesnow, tmp_path):
-    """Runi reads the forms that fakesnow never sends as Snowflake's driver does."""
-    parts = lambda *values: pa.array(
-        [dict(zip(["epoch", *names], values)), None],
-        pa.struct([("epoch", pa.int64()), *((it, pa.int32()) for it in names)]),
-    )
-    columns = [
-        ("decimal(10, 2)", "fixed", 2, pa.array([-5, None], pa.int8())),
-        ("decimal(20, 4)", "fixed", 4, pa.array([2**63 - 1, None])),
-        ("time", "time", 3, pa.array([86399999, None], pa.int32())),
-        ("timestamp", "timestamp_ntz", 3, pa.array([-1, None])),
-        ("timestamp(UTC)", "timestamp_ltz", 6, pa.array([1767607200000001, None])),
-    ]
-    for names, ty, scale, values in [
-        (["fraction"], "timestamp_ltz", 9, (-2, 999999000)),
-        (["timezone"], "timestamp_tz", 3, (1767607200123, 1440 + 330)),
-        (["fraction", "timezone"], "timestamp_tz", 9, (1767607200, 5000, 1440 - 480)),
-    ]:
-        columns.append(("timestamp(UTC)", ty, scale, parts(*values)))
-
-    about = lambda ty, scale, values: {
-        "logicalType": ty.upper(),
-        "scale": str(scale),
-        "precision": "38",
-        "byteLength": "16"
-        if pa.types.is_struct(values.type) and values.type.num_fields == 3
-        else "8",
-    }
-    schema = pa.schema(
-        [
-            pa.field(f"C{at}", values.type, metadata=about(ty, scale, values))
-            for at, (_, ty, scale, values) in enumerate(columns)
-        ]
-    )
-    sent = stream(pa.table([values for *_, values in columns], schema=schema))
-    data = {
-        "queryResultFormat": "arrow",
-        "rowsetBase64": base64.b64encode(sent).decode(),
-        "rowtype": [{"type": it[1], "scale": it[2]} for it in columns],
-        "total": 2,
-    }
-
-    fields = "; ".join(f"c{at} {it[0]}" for at, it in enumerate(columns))
-    workspace = Warehouse(
-        runi,
-        fakesnow,
-        tmp_path,
-        contract("Form", fields),
-        scenario("Read", f"{TABLE}forms, contract=Form", OUT),
-    )
-    workspace.sql(
-        f"create table forms ({', '.join(f'c{at} int' for at in range(len(columns)))})"
-    )
-    workspace.proxy.before = lambda sql: (
-        sql.startswith("select") and {"success": True, "data": data}
-    )
-
-    workspace.run("run")
-    expected, _ = PyArrowRowIterator(
-        None,
-        sent,
-        ArrowConverterContext({"TIMEZONE": "UTC"}),
-        False,
-        False,
-        False,
-        True,
-    )
-    parse = {
-        Decimal: Decimal,
-        time: time.fromisoformat,
-        datetime: datetime.fromisoformat,
-    }
-    found, nulls = workspace.lines()
-    assert (
-        tuple(parse[type(value)](cell) for value, cell in zip(expected, found.values()))
-        == expected
-    ), (found, expected)
-    assert not any(nulls.values()), nulls
-
-    data["total"] = 3
-    workspace.fails("only 2 of 3 rows", "run", exit=4)
-
-
 def test_merges(runi, fakesnow, tmp_path):
     """A table of somebody else keeps its spelling, its other columns and its newer rows, and refuses what it would round."""
     fields = "order_id int64 @required; seen int64 @required; price decimal(8, 2); extra string"
@@ -299,7 +211,6 @@ def test_merges(runi, fakesnow, tmp_path):
         tmp_path,
         contracts,
         scenario("Load", 'type=csv, path="in.csv", contract=Change', write),
-        "AZURE",
     )
     create = 'create table orders (order_id int primary key, "Seen" int, price number(8, 1), extra variant, note varchar)'
     workspace.sql(
@@ -363,7 +274,6 @@ def test_recovery_after_a_kill(runi, fakesnow, tmp_path):
         tmp_path / "one",
         ORDER,
         scenario("Load", f"{ORDERS}, since=id", write),
-        "GCS",
     )
     workspace.write("in.csv", "id,amount\n1,5\n")
 
@@ -505,7 +415,7 @@ def test_filter_pushdown(runi, fakesnow, tmp_path):
     assert {
         sql.split('"ORDERS"')[1]
         for sql in workspace.proxy.statements
-        if sql.startswith("select")
+        if sql.startswith('select "')
     } == {"", ' where "AMOUNT" > 5'}
 
 
@@ -532,35 +442,51 @@ def test_logins_and_failures(runi, fakesnow, tmp_path):
             for it in ["AUTHENTICATOR", "ACCOUNT_NAME", "warehouse", "roleName"]
         ] == [name.upper(), "acme-main", "small", "loader"]
 
-    use(workspace.url.replace(workspace.name, "missing"))
-    workspace.fails("the database `missing` does not exist", "run", exit=4)
-    use(workspace.url.split("&ssl")[0])
-    workspace.fails("sslrootcert", "run", exit=4)
-
     use(workspace.url)
-    plain = {
-        "success": True,
-        "data": {
-            "queryResultFormat": "arrow",
-            "chunks": [{"url": "http://example.com/chunk"}],
-        },
-    }
-    for answer, part in [
-        (
-            failure("100038", "Numeric value '7777' is not recognized", "22018"),
-            "100038",
-        ),
-        (plain, "does not use HTTPS"),
-    ]:
-        workspace.proxy.before = lambda sql: sql.startswith("select") and answer
-        assert "7777" not in workspace.fails(part, "run", exit=4)
+    workspace.proxy.rewrite = lambda sql: sql.replace(
+        "current_database()", "null::varchar"
+    )
+    workspace.fails(f"the database `{workspace.name}` does not exist", "run", exit=4)
+    workspace.proxy.rewrite = lambda sql: sql
+
+    error = failure("100038", "Numeric value '7777' is not recognized", "22018")
+    workspace.proxy.before = lambda sql: sql.startswith('select "') and error
+    assert "7777" not in workspace.fails("100038", "run", exit=4)
 
     started = threading.Event()
     workspace.proxy.before = lambda sql: (
-        sql.startswith("select") and (started.set() or "never")
+        sql.startswith('select "') and (started.set() or "never")
     )
     process = workspace.start("run")
     assert started.wait(COMMAND_TIMEOUT_SECONDS)
     process.send_signal(signal.SIGINT)
     workspace.finish(process, exit=130)
     assert workspace.proxy.aborted.is_set()
+
+
+def test_a_slice_reads_and_writes(runi, fakesnow, tmp_path):
+    copy = scenario(
+        "Copy",
+        f"{TABLE}orders, contract=Order",
+        f"  @sink({TABLE}copies, contract=Order)\n",
+    )
+    workspace = Warehouse(runi, fakesnow, tmp_path, ORDER, f"\n@herd(shop){copy}")
+    workspace.sql(
+        "create table orders (id int, amount int)", "insert into orders values (1, 5)"
+    )
+    # A slice does not use the proxy of its agent.
+    server = f"127.0.0.1:{fakesnow}"
+    workspace.write(
+        "Runi.toml", manifest("warehouse", f"snowflake://ann@{server}/{workspace.name}")
+    )
+    workspace.write(
+        "herds/shop.herd", f'name = "shop"\n[isolation]\nnetwork = ["{server}"]\n'
+    )
+    del workspace.env["HTTPS_PROXY"]
+
+    with TURN, workspace.cluster():
+        secret = [runi, "cluster", "secret", "set", "shop/password"]
+        subprocess.run(secret, cwd=tmp_path, input=b"secret", check=True)
+        workspace.run("apply", "--wait")
+
+    workspace.expect("select id, amount from copies", [(1, 5)])

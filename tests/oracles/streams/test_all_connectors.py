@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from snowflake.connector import connect
 
 from support.databases import SYSTEMS, Databases, contract
-from support.snowflake_proxy import AUTHORITY, SnowflakeProxy
+from support.snowflake_proxy import SnowflakeProxy
 from support.workspace import (
     delta,
     sql,
@@ -136,7 +136,16 @@ def broker(producer):
 
 @pytest.fixture
 def workspace(
-    runi, tmp_path, mariadb, postgres, s3, fakesnow, snowflake, broker, duckdb_cli
+    runi,
+    tmp_path,
+    mariadb,
+    postgres,
+    s3,
+    fakesnow,
+    snowflake,
+    broker,
+    duckdb_cli,
+    adbc_drivers,
 ):
     """A workspace whose lookup tables are all filled."""
     postgres.restart(wal_level="logical")
@@ -148,13 +157,12 @@ def workspace(
 
     # Like Snowflake, the proxy takes a whole transaction in one request. With fakesnow
     # alone, a kill between its statements would leave the transaction open forever.
-    proxy = SnowflakeProxy(fakesnow, "S3", is_hostile=False)
-    workspace.env["HTTPS_PROXY"] = f"http://127.0.0.1:{proxy.server_port}"
-    workspace.write("ca.pem", AUTHORITY.cert_pem.bytes().decode())
+    proxy = SnowflakeProxy(fakesnow)
+    workspace.env |= proxy.environment(tmp_path)
 
     logins = {
         "crm": postgres.url,
-        "dwh": f"snowflake://ann@acme-main/dwh?sslrootcert={tmp_path}/ca.pem",
+        "dwh": "snowflake://ann@acme-main/dwh",
     }
     connections = "".join(
         f'[env.dev.connections.{name}]\nurl = "{url}"\npassword = "secret://shop/password"\n'

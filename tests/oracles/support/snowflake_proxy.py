@@ -1,12 +1,11 @@
 """A proxy in front of fakesnow, with the parts of Snowflake's protocol that fakesnow lacks.
 
-Runi finds it in `HTTPS_PROXY`, so it uses TLS and the real names of hosts. The proxy is also the store of each cloud. What it knows about
-the protocol comes from the sources of Snowflake's drivers, and it lets their code check what can be checked.
+The driver finds it in `HTTPS_PROXY`, so it uses TLS and real host names. The proxy is also the account's S3 bucket. It is modeled on the
+sources of Snowflake's drivers.
 """
 
 import base64
 import gzip
-import hashlib
 import io
 import json
 import os
@@ -22,9 +21,6 @@ from urllib.parse import parse_qsl, urlsplit
 import jwt
 import pyarrow as pa
 import trustme
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSRequest
-from botocore.credentials import Credentials
 from cryptography.hazmat.primitives.asymmetric import rsa
 from snowflake.connector.auth.keypair import AuthByKeyPair
 from snowflake.connector.encryption_util import (
@@ -37,37 +33,8 @@ SERVER = "acme-main.snowflakecomputing.com"
 KEY = rsa.generate_private_key(65537, 2048)
 AUTHORITY = trustme.CA()
 TLS = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-AWS = {"AWS_KEY_ID": "id", "AWS_SECRET_KEY": "key", "AWS_TOKEN": "token"}
-
-# For each cloud: the host of its store, the start of its metadata, and what `put` says about it.
-CLOUDS = {
-    "S3": (
-        "sfc.s3.eu-west-1.amazonaws.com",
-        "x-amz-meta-",
-        {"region": "eu-west-1", "endPoint": None, "creds": AWS},
-    ),
-    "AZURE": (
-        "sfc.blob.core.windows.net",
-        "x-ms-meta-",
-        {
-            "storageAccount": "sfc",
-            "endPoint": "blob.core.windows.net",
-            "creds": {"AZURE_SAS_TOKEN": "?sig=a%2Bb"},
-        },
-    ),
-    "GCS": (
-        "storage.googleapis.com",
-        "x-goog-meta-",
-        {
-            "region": "US-CENTRAL1",
-            "presignedUrl": None,
-            "creds": {"GCS_ACCESS_TOKEN": "token"},
-        },
-    ),
-}
-AUTHORITY.issue_cert(SERVER, *(host for host, *_ in CLOUDS.values())).configure_cert(
-    TLS
-)
+STORE = "sfc.s3.eu-west-1.amazonaws.com"
+AUTHORITY.issue_cert(SERVER, STORE).configure_cert(TLS)
 
 # The transactions of fakesnow fail where those of Snowflake would wait for each other.
 TURN = threading.RLock()
@@ -83,16 +50,13 @@ def failure(code, message, state=None):
 
 
 class SnowflakeProxy(ThreadingHTTPServer):
-    """`before(sql)` can replace the answer to a statement. With `is_hostile`, each answer takes the longest way that the protocol has."""
+    """`before(sql)` can replace the answer to a statement, and `rewrite(sql)` the statement. With `is_hostile`, each answer takes the longest way that the protocol has."""
 
-    def __init__(self, port, cloud, is_hostile):
+    def __init__(self, port, is_hostile=False):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.fake, self.cloud, self.is_hostile = (
-            f"http://127.0.0.1:{port}",
-            cloud,
-            is_hostile,
-        )
+        self.fake, self.is_hostile = f"http://127.0.0.1:{port}", is_hostile
         self.before = lambda sql: None
+        self.rewrite = lambda sql: sql
         self.sessions, self.masters, self.answers, self.chunks, self.uploads = (
             {},
             {},
@@ -107,9 +71,19 @@ class SnowflakeProxy(ThreadingHTTPServer):
             set(),
             0,
         )
-        self.schemas, self.homes = {}, {}
+        self.schemas, self.homes, self.statement_counts = {}, {}, {}
         self.aborted = threading.Event()
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def environment(self, directory):
+        """The variables with which a client uses and trusts this proxy."""
+        directory.mkdir(parents=True, exist_ok=True)
+        AUTHORITY.cert_pem.write_to_path(directory / "ca.pem")
+        return {
+            "HTTPS_PROXY": f"http://127.0.0.1:{self.server_port}",
+            "SSL_CERT_FILE": str(directory / "ca.pem"),
+            "SF_OCSP_RESPONSE_CACHE_SERVER_ENABLED": "false",
+        }
 
     def handle_error(self, request, address):
         """A killed client breaks its connection."""
@@ -132,7 +106,7 @@ class SnowflakeProxy(ThreadingHTTPServer):
         data = body["data"]
         self.logins.append(data | query)
         try:
-            if data["AUTHENTICATOR"] == "SNOWFLAKE_JWT":
+            if data.get("AUTHENTICATOR") == "SNOWFLAKE_JWT":
                 issuer = f"ACME-MAIN.ANN.{AuthByKeyPair.calculate_public_key_fingerprint(KEY)}"
                 jwt.decode(
                     data["TOKEN"],
@@ -143,20 +117,13 @@ class SnowflakeProxy(ThreadingHTTPServer):
                     options={"require": ["exp", "iat"]},
                 )
             else:
-                assert (
-                    data[
-                        "PASSWORD" if data["AUTHENTICATOR"] == "SNOWFLAKE" else "TOKEN"
-                    ]
-                    == "secret"
-                )
+                assert data.get("TOKEN", data.get("PASSWORD")) == "secret"
         except (jwt.InvalidTokenError, AssertionError):
             return failure("390100", "Incorrect username or password was specified.")
         answer = self.forward(path, body)
         answer["data"]["token"], answer["data"]["masterToken"] = self.tokens(
             answer["data"]["token"]
         )
-        if query["databaseName"] == "missing":
-            answer["data"]["sessionInfo"]["databaseName"] = None
         return answer
 
     def of_server(self, path, headers, body):
@@ -194,7 +161,7 @@ class SnowflakeProxy(ThreadingHTTPServer):
             "data": {"getResultUrl": f"/queries/{key}/result"},
         }
         if key not in self.answers:
-            sql = body["sqlText"]
+            sql = self.rewrite(body["sqlText"])
             self.statements.append(sql)
             self.answers[key] = self.before(sql) or self.run(
                 sql, body, headers, self.sessions[token]
@@ -204,7 +171,7 @@ class SnowflakeProxy(ThreadingHTTPServer):
             ):
                 # The statement has run, but its answer is lost.
                 self.seen.add("lost answer")
-                return 503 if sql.startswith("begin") else 403
+                return 503
             if self.is_hostile and sql.startswith(("copy", 'select "')):
                 return waiting
         self.seen.add("poll" if body is None else "query")
@@ -212,9 +179,12 @@ class SnowflakeProxy(ThreadingHTTPServer):
 
     def run(self, sql, body, headers, session):
         statements = sql.split(";\n")
-        assert len(statements) == body["parameters"].get("MULTI_STATEMENT_COUNT", 1), (
-            sql
-        )
+        assert self.statement_counts.get(session, 1) in (0, len(statements)), sql
+        if count := re.fullmatch(
+            r"alter session set multi_statement_count = (\d+)", sql
+        ):
+            self.statement_counts[session] = int(count[1])
+            statements = ["select 'Statement executed successfully.' as status"]
         assert " is not true" not in sql, "Snowflake has no such operator"
         if changed := re.fullmatch(
             r"(?:use schema|create schema if not exists) (.*)", sql
@@ -225,7 +195,7 @@ class SnowflakeProxy(ThreadingHTTPServer):
                 self.homes.setdefault(session, self.schemas[session])
                 == self.schemas[session]
             ), "a temporary table is in another schema"
-        if body["describeOnly"]:
+        if body.get("describeOnly"):
             return {"success": True, "data": {}}
         if sql.startswith("begin"):
             assert statements[-1] == "commit" and not any(
@@ -269,8 +239,7 @@ class SnowflakeProxy(ThreadingHTTPServer):
             )
         else:
             rows = lambda part: [
-                [None if cell is None else str(cell) for cell in row.values()]
-                for row in part.to_pylist()
+                list(map(json_cell, row.values())) for row in part.to_pylist()
             ]
             data.update(queryResultFormat="json", rowset=rows(first))
             chunks = (json.dumps(rows(part))[1:-1].encode() for part in others)
@@ -280,98 +249,67 @@ class SnowflakeProxy(ThreadingHTTPServer):
         self.chunks |= named
         data.update(
             chunks=[
-                {"url": f"https://{CLOUDS[self.cloud][0]}{name}"} for name in named
+                {"url": f"https://{STORE}{name}", "rowCount": len(part)}
+                for name, part in zip(named, others)
             ],
             chunkHeaders={"x-key": "of chunks"},
         )
 
     def redirect(self, data):
-        """Sends the client to the store of a cloud."""
-        master = base64.b64encode(
-            os.urandom(32 if self.cloud == "AZURE" else 16)
-        ).decode()
+        """Sends the client to an encrypted stage in S3."""
+        master = base64.b64encode(os.urandom(16)).decode()
         directory, name = uuid.uuid4().hex, data["src_locations"][0].split("/")[-1]
-        path = f"{'' if self.cloud == 'S3' else '/sfc'}/tables/{directory}/{name}"
-        self.uploads[path] = (master, data["stageInfo"]["presignedUrl"])
+        target = data["stageInfo"]["presignedUrl"]
+        self.uploads[f"/tables/{directory}/{name}"] = (master, target)
+
         data["stageInfo"] = {
-            "locationType": self.cloud,
+            "locationType": "S3",
             "location": f"sfc/tables/{directory}/",
-        } | CLOUDS[self.cloud][2]
+            "region": "eu-west-1",
+            "isClientSideEncrypted": True,
+            "creds": {
+                "AWS_KEY_ID": "id",
+                "AWS_SECRET_KEY": "key",
+                "AWS_TOKEN": "token",
+            },
+        }
         data["encryptionMaterial"] = {
             "queryStageMasterKey": master,
             "queryId": "01b2",
-            "smkId": 2**60 + 1,
+            "smkId": 1,
         }
 
-    def of_store(self, host, path, headers, body):
-        own, prefix, _ = CLOUDS[self.cloud]
-        assert host == own and "Snowflake" not in headers.get("Authorization", ""), host
-        if body is None:
+    def of_store(self, method, path, headers, body):
+        """Serves result chunks, and passes uploads on to fakesnow."""
+        if path in self.chunks:
             assert headers["x-key"] == "of chunks"
             self.seen.add("chunk")
             return self.chunks[path]
-        if self.cloud == "S3":
-            signed = (
-                headers["Authorization"]
-                .split("SignedHeaders=")[1]
-                .split(",")[0]
-                .split(";")
-            )
-            assert (
-                all(
-                    name.lower() in signed
-                    for name in headers
-                    if name.lower().startswith("x-amz-")
-                )
-                and headers["x-amz-security-token"] == "token"
-            )
-            request = AWSRequest(
-                "PUT", f"https://{host}{path}", {name: headers[name] for name in signed}
-            )
-            request.context["timestamp"] = headers["x-amz-date"]
-            signer = S3SigV4Auth(Credentials("id", "key", "token"), "s3", "eu-west-1")
-            assert headers["Authorization"].endswith(
-                signer.signature(
-                    signer.string_to_sign(request, signer.canonical_request(request)),
-                    request,
-                )
-            )
-            key, iv, material = (
-                headers[f"{prefix}x-amz-{name}"] for name in ("key", "iv", "matdesc")
-            )
-        else:
-            assert (
-                path.endswith("?sig=a%2Bb")
-                and headers["x-ms-blob-type"] == "BlockBlob"
-                or headers["Authorization"] == "Bearer token"
-            )
-            data, material = (
-                json.loads(headers[f"{prefix}encryptiondata"]),
-                headers[f"{prefix}matdesc"],
-            )
-            key, iv = (
-                data["WrappedContentKey"]["EncryptedKey"],
-                data["ContentEncryptionIV"],
-            )
-        master, target = self.uploads[urlsplit(path).path]
-        assert json.loads(material) == {
-            "queryId": "01b2",
-            "smkId": str(2**60 + 1),
-            "keySize": str(len(base64.b64decode(master)) * 8),
-        }, material
+        if path == "/?accelerate=":
+            return b"<AccelerateConfiguration/>"
+        if method == "HEAD":
+            return 404 if path in self.uploads else b""
+
+        master, target = self.uploads.pop(urlsplit(path).path)
+        metadata = (
+            headers[f"x-amz-meta-x-amz-{it}"] for it in ("key", "iv", "matdesc")
+        )
         plain = io.BytesIO()
         SnowflakeEncryptionUtil.decrypt_stream(
-            EncryptionMetadata(key, iv, material),
+            EncryptionMetadata(*metadata),
             SnowflakeFileEncryptionMaterial(master, "01b2", 1),
             io.BytesIO(body),
             plain,
         )
-        digest = headers[f"{prefix}sfc{'' if self.cloud == 'AZURE' else '-'}digest"]
-        assert base64.b64decode(digest) == hashlib.sha256(plain.getvalue()).digest()
-        urllib.request.urlopen(
-            urllib.request.Request(target, plain.getvalue(), method="PUT")
-        ).close()
+        upload = urllib.request.Request(target, plain.getvalue(), method="PUT")
+        urllib.request.urlopen(upload).close()
         return b""
+
+
+def json_cell(value):
+    if isinstance(value, dict):
+        return f"{value['epoch']}.{value['fraction']:09} {value['timezone']}"
+    return None if value is None else str(value)
 
 
 def stream(table):
@@ -396,23 +334,24 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection = False
 
     def do_POST(self):
-        body = (
-            None
-            if self.command == "GET"
-            else self.rfile.read(int(self.headers["Content-Length"]))
-        )
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if "aws-chunked" in self.headers.get("Content-Encoding", ""):
+            size, _, rest = body.partition(b"\r\n")
+            body = rest[: int(size, 16)]
+
         try:
-            if self.headers["Host"] == SERVER:
+            host = self.headers["Host"].removesuffix(":443")
+            if host == SERVER:
                 answer = self.server.of_server(
-                    self.path, self.headers, body and json.loads(body)
+                    self.path, self.headers, json.loads(body) if body else None
                 )
             else:
                 answer = self.server.of_store(
-                    self.headers["Host"], self.path, self.headers, body
+                    self.command, self.path, self.headers, body
                 )
         except Exception as error:
             self.server.problems.append(
-                f"{self.path}: {error!r}: {error.read() if isinstance(error, urllib.error.HTTPError) else ''}"
+                f"{urlsplit(self.path).path}: {error!r}: {error.read() if isinstance(error, urllib.error.HTTPError) else ''}"
             )
             answer = 400
         status, answer = (
@@ -428,4 +367,4 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(answer)
 
-    do_GET = do_PUT = do_POST
+    do_GET = do_HEAD = do_PUT = do_POST

@@ -61,7 +61,7 @@ pub(super) fn infer(
     if datasets.is_empty() {
         return Err(
             CommandError::usage("these paths do not contain any data files")
-                .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"),
+                .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet, .avro or .arrow files"),
         );
     }
 
@@ -155,7 +155,7 @@ impl SampledDataset {
                 "the format of `{}` cannot be detected",
                 file.display()
             ))
-            .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow file")
+            .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet, .avro or .arrow file")
         })?;
 
         let name = path

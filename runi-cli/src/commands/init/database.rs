@@ -11,7 +11,7 @@ use runi_interop::discovery::TableContracts;
 use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
 use runi_lang::syntax::write;
-use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, has_password, scheme};
+use runi_model::ir::{AdbcUrl, DataLocation, DatabaseSystem, POSTGRES, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -25,7 +25,12 @@ pub(super) fn infer_from_server(
         .unwrap_or(DatabaseSystem::MySql);
     if has_password(url) {
         let variable = match system {
-            _ if url.starts_with(POSTGRES) => "PGPASSWORD",
+            _ if url
+                .trim_start_matches(AdbcUrl::PREFIX)
+                .starts_with(POSTGRES) =>
+            {
+                "PGPASSWORD"
+            }
             DatabaseSystem::Snowflake => "SNOWFLAKE_PASSWORD",
             _ => "MYSQL_PWD",
         };
@@ -49,6 +54,7 @@ pub(super) fn infer_from_server(
     };
     let connector_settings = ConnectorSettings {
         connections: BTreeMap::from([(name.clone(), login)]),
+        driver_host: crate::workspace::driver_host(),
         ..ConnectorSettings::new(target.to_owned())
     };
     let contracts = database_tables::import_database(

@@ -1,402 +1,198 @@
-//! A session in the protocol of Snowflake's drivers: JSON over HTTPS.
+//! Runs statements through the official
+//! [ADBC driver](https://arrow.apache.org/adbc/current/driver/snowflake.html).
 
-use super::http::{RequestKind, SnowflakeHttp, invalid_response};
 use super::login;
-use crate::sql::session::rejected;
+use crate::adbc::{AdbcConnection, AdbcError, DriverError};
+use crate::sql::session::{RowCallback, rejected};
+use crate::sql::values::each_text_row;
 use runi_io::RETRY_HINT;
 use runi_model::ir::SnowflakeUrl;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::io::{self, ErrorKind};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
-use ureq::http::Request;
-use url::Url;
-use uuid::Uuid;
+use std::sync::atomic::AtomicBool;
 use zeroize::Zeroizing;
 
-const IN_PROGRESS: [&str; 2] = ["333333", "333334"];
-const TOKEN_EXPIRED: &str = "390112";
 /// It also stands for an object on which the role has no privileges.
-const DOES_NOT_EXIST: &str = "002003";
+const DOES_NOT_EXIST: i32 = 2003;
+const INSUFFICIENT_PRIVILEGES: i32 = 3001;
+const NO_WAREHOUSE: i32 = 606;
 
-const JSON: &str = "application/json";
-/// Allows results in Arrow.
-const RESULTS: &str = "application/snowflake";
+/// For the statements that must not be interrupted, or are too short for it.
+pub(super) static UNINTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// How often a statement in progress is checked. The server itself lets most of these requests
-/// wait.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// What the server does with a statement.
-#[derive(Clone, Copy)]
-pub(super) enum StatementMode {
-    Run,
-    /// It checks the names, the types and the privileges, and changes nothing.
-    Compile,
-    /// It runs this number of statements, and stops at the first error.
-    RunSeveral(usize),
-    /// It tells where the file of a `put` has to go.
-    Put,
-}
-
-#[derive(Deserialize)]
-pub(super) struct SnowflakeResponse {
-    #[serde(default)]
-    pub(super) success: bool,
-    code: Option<String>,
-    message: Option<String>,
-    #[serde(default)]
-    data: Value,
-}
-
-struct SessionTokens {
-    session: Zeroizing<String>,
-    /// Renews the session token, which expires every hour.
-    master: Zeroizing<String>,
-}
-
+#[derive(Debug)]
 pub(super) struct SnowflakeClient {
-    pub(super) http: SnowflakeHttp,
-    tokens: Mutex<SessionTokens>,
-    statements: AtomicU64,
+    connection: AdbcConnection,
+    /// Whether the server is on this machine, where it can only be an emulator.
+    is_emulator: bool,
 }
 
-impl std::fmt::Debug for SnowflakeClient {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
-    }
-}
-
-/// The string under a key, or an empty one.
-pub(super) fn text<'a>(object: &'a Value, key: &str) -> &'a str {
-    object.get(key).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// A request to the server. Without a body, it is a `GET`.
-struct SnowflakeRequest<'a> {
-    url: Url,
-    body: Option<&'a Value>,
-    accept: &'static str,
-    kind: RequestKind,
-}
-
-impl<'a> SnowflakeRequest<'a> {
-    fn new(
-        http: &SnowflakeHttp,
-        path: &str,
-        settings: &[(&str, &str)],
-        body: Option<&'a Value>,
-    ) -> io::Result<Self> {
-        // Any other start could change the host.
-        let url = path
-            .starts_with('/')
-            .then(|| Url::parse_with_params(&format!("{}{path}", http.base), settings).ok())
-            .flatten();
-        Ok(Self {
-            url: url.ok_or_else(invalid_response)?,
-            body,
-            accept: JSON,
-            kind: RequestKind::Statement,
-        })
-    }
-
-    /// Sends the request. Retries reuse its `requestId`, so that the server does not run a
-    /// statement twice.
-    fn send(&self, http: &SnowflakeHttp, token: Option<&str>) -> io::Result<SnowflakeResponse> {
-        let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
-        let start = chrono::Utc::now().timestamp_millis().to_string();
-        let response = http.send(self.kind, |earlier| {
-            let mut url = self.url.clone();
-            url.query_pairs_mut()
-                .append_pair("request_guid", &Uuid::new_v4().to_string());
-            if earlier > 0 {
-                url.query_pairs_mut()
-                    .append_pair("retryCount", &earlier.to_string())
-                    .append_pair("clientStartTime", &start);
-            }
-
-            let mut request = Request::builder()
-                .method(if self.body.is_some() { "POST" } else { "GET" })
-                .uri(url.as_str());
-            if let Some(token) = token {
-                request = request.header("authorization", format!("Snowflake Token=\"{token}\""));
-            }
-            request
-                .header("content-type", JSON)
-                .header("accept", self.accept)
-                .body(body.as_bytes())
-                .map_err(|_| invalid_response())
-        })?;
-        serde_json::from_slice(&response).map_err(|_| invalid_response())
-    }
-}
+/// A failed statement. Converting it to an [`io::Error`] removes the values from its message.
+pub(super) struct StatementError(AdbcError);
 
 impl SnowflakeClient {
-    pub(super) fn open(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
-        let http = SnowflakeHttp::new(url)?;
-        let body = login::body(url, secret)?;
-        let id = Uuid::new_v4().to_string();
-        let mut settings = vec![
-            ("requestId", id.as_str()),
-            ("databaseName", url.database.as_str()),
-        ];
-        settings.extend(url.warehouse.as_deref().map(|name| ("warehouse", name)));
-        settings.extend(url.role.as_deref().map(|name| ("roleName", name)));
-        let call = SnowflakeRequest {
-            kind: RequestKind::Login,
-            ..SnowflakeRequest::new(&http, "/session/v1/login-request", &settings, Some(&body))?
-        };
-
-        let SnowflakeResponse {
-            success,
-            message,
-            data,
-            ..
-        } = call.send(&http, None)?;
-        if !success {
-            let why = message.unwrap_or_default();
-            return Err(io::Error::other(format!(
-                "{}; check the user, the role and the secret of the connection",
-                why.trim_end_matches('.')
-            )));
+    pub(super) fn open(
+        mut connection: AdbcConnection,
+        url: &SnowflakeUrl,
+        secret: Option<Zeroizing<Vec<u8>>>,
+    ) -> io::Result<Self> {
+        let secret = login::secret(secret)?;
+        let connected = connection.connect(login::options(url, &secret)?, &UNINTERRUPTED);
+        match connected.map_err(|error| error.without_secret(secret.trim())) {
+            Err(AdbcError::Driver(error)) => {
+                return Err(io::Error::other(format!(
+                    "{}; check the account, the user, the role and the secret of the connection",
+                    error.summary()
+                )));
+            }
+            connected => connected.map_err(StatementError)?,
         }
-
-        let tokens = SessionTokens {
-            session: text(&data, "token").to_owned().into(),
-            master: text(&data, "masterToken").to_owned().into(),
-        };
-        let client = Self {
-            http,
-            tokens: Mutex::new(tokens),
-            statements: AtomicU64::new(0),
+        let mut client = Self {
+            connection,
+            is_emulator: login::is_emulator(url),
         };
 
-        // The server accepts a login to a database that it does not find. All tables would seem to
-        // be missing.
-        if data
-            .pointer("/sessionInfo/databaseName")
-            .is_some_and(|name| name.as_str().is_none_or(str::is_empty))
-        {
-            let why = format!(
+        // Without a current database, all tables would seem to be missing.
+        let current = client.named("select current_database() as name", ["name"])?;
+        if current.iter().all(|[name]| name.is_empty()) {
+            return Err(io::Error::other(format!(
                 "the database `{}` does not exist, or the role may not use it; check the address \
                  of the connection",
                 url.database
-            );
-            return Err(io::Error::other(why));
+            )));
         }
         Ok(client)
     }
 
-    /// Sends a request of the session. If its token has expired, the request is sent again with a
-    /// new one.
-    fn call(&self, call: &SnowflakeRequest<'_>) -> io::Result<SnowflakeResponse> {
-        let used = runi_model::lock(&self.tokens).session.clone();
-        let response = call.send(&self.http, Some(used.as_str()))?;
-        if response.code.as_deref() != Some(TOKEN_EXPIRED) {
-            return Ok(response);
-        }
-
-        let mut tokens = runi_model::lock(&self.tokens);
-        if tokens.session == used {
-            let body = json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"});
-            let id = Uuid::new_v4().to_string();
-            let renewal = SnowflakeRequest {
-                kind: call.kind,
-                ..SnowflakeRequest::new(
-                    &self.http,
-                    "/session/token-request",
-                    &[("requestId", &id)],
-                    Some(&body),
-                )?
-            };
-            let data = renewal
-                .send(&self.http, Some(tokens.master.as_str()))?
-                .data()?;
-            tokens.session = text(&data, "sessionToken").to_owned().into();
-            if let Some(master) = data.get("masterToken").and_then(Value::as_str) {
-                tokens.master = master.to_owned().into();
-            }
-        }
-
-        let new = tokens.session.clone();
-        drop(tokens);
-        call.send(&self.http, Some(new.as_str()))
+    /// Runs a statement without a result. An interrupt also cancels it on the server.
+    pub(super) fn run(&mut self, sql: &str, interrupt: &AtomicBool) -> Result<(), StatementError> {
+        let sql = with_plain_backslashes(sql);
+        self.connection
+            .update(&sql, interrupt)
+            .map_err(StatementError)
     }
 
-    /// Submits a statement and waits for the response. When `interrupt` is set, the statement is
-    /// aborted, because a running warehouse costs money.
-    pub(super) fn submit(
-        &self,
+    /// Checks the names, the types and the privileges of a statement, and changes nothing.
+    pub(super) fn compile(&mut self, sql: &str) -> Result<(), StatementError> {
+        let sql = with_plain_backslashes(sql);
+        self.connection.compile(&sql).map_err(StatementError)
+    }
+
+    /// Sends several statements as one request. The server stops at the first error.
+    pub(super) fn run_all(&mut self, statements: &[String]) -> Result<(), StatementError> {
+        // Emulators take only one statement at a time.
+        if self.is_emulator {
+            return statements
+                .iter()
+                .try_for_each(|sql| self.run(sql, &UNINTERRUPTED));
+        }
+
+        // The driver cannot set this parameter for one request. Zero allows any number.
+        let allow = |count: u8| format!("alter session set multi_statement_count = {count}");
+        self.run(&allow(0), &UNINTERRUPTED)?;
+        let result = self.run(&statements.join(";\n"), &UNINTERRUPTED);
+
+        // A failure here must not hide that the transaction has committed.
+        let _ = self.run(&allow(1), &UNINTERRUPTED);
+        result
+    }
+
+    pub(super) fn query(
+        &mut self,
         sql: &str,
-        task: StatementMode,
-        interrupt: Option<&AtomicBool>,
-    ) -> io::Result<SnowflakeResponse> {
-        let id = Uuid::new_v4().to_string();
-        let Some(interrupt) = interrupt else {
-            return self.wait_for(sql, task, &id);
-        };
-
-        let id = id.as_str();
-        let response = std::thread::scope(|scope| {
-            let (done, ended) = mpsc::channel::<()>();
-            std::thread::Builder::new().spawn_scoped(scope, move || {
-                while ended.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                    // It is repeated, because it may arrive before the statement.
-                    if interrupt.load(Relaxed) {
-                        self.send_best_effort(
-                            "/queries/v1/abort-request",
-                            &[("requestId", &Uuid::new_v4().to_string())],
-                            &json!({"requestId": id}),
-                        );
-                    }
-                }
-            })?;
-            let response = self.wait_for(sql, task, id);
-            drop(done);
-            response
-        });
-
-        if interrupt.load(Relaxed) {
-            Err(ErrorKind::Interrupted.into())
-        } else {
-            response
-        }
+        interrupt: &AtomicBool,
+        each: &mut RowCallback<'_>,
+    ) -> Result<(), StatementError> {
+        let sql = with_plain_backslashes(sql);
+        let mut each_batch = |batch| each_text_row(&batch, each);
+        let result = self.connection.query(&sql, interrupt, &mut each_batch);
+        result.map(drop).map_err(StatementError)
     }
 
-    fn wait_for(&self, sql: &str, task: StatementMode, id: &str) -> io::Result<SnowflakeResponse> {
-        let parameters = if let StatementMode::RunSeveral(count) = task {
-            json!({"MULTI_STATEMENT_COUNT": count})
-        } else {
-            json!({})
-        };
-        let body = json!({
-            "sqlText": with_plain_backslashes(sql),
-            "asyncExec": false,
-            "describeOnly": matches!(task, StatementMode::Compile),
-            "sequenceId": self.statements.fetch_add(1, Relaxed) + 1,
-            "parameters": parameters,
-        });
-        let accept = if matches!(task, StatementMode::Put) {
-            JSON
-        } else {
-            RESULTS
-        };
+    /// Returns these columns of a small result. Null becomes an empty string.
+    pub(super) fn named<const N: usize>(
+        &mut self,
+        sql: &str,
+        names: [&str; N],
+    ) -> Result<Vec<[String; N]>, StatementError> {
+        let mut rows = Vec::new();
+        let mut each_batch = |batch: arrow::array::RecordBatch| {
+            let fields = batch.schema_ref().fields();
+            let position = |name: &&str| {
+                let found = fields
+                    .iter()
+                    .position(|it| it.name().eq_ignore_ascii_case(name));
+                found.ok_or_else(|| io::Error::other(format!("a result has no column `{name}`")))
+            };
+            let positions = names.iter().map(position).collect::<io::Result<Vec<_>>>()?;
 
-        let mut response = self.call(&SnowflakeRequest {
-            accept,
-            ..SnowflakeRequest::new(
-                &self.http,
-                "/queries/v1/query-request",
-                &[("requestId", id)],
-                Some(&body),
-            )?
-        })?;
-
-        while response
-            .code
-            .as_deref()
-            .is_some_and(|code| IN_PROGRESS.contains(&code))
-        {
-            std::thread::sleep(PAUSE);
-            response = self.call(&SnowflakeRequest {
-                accept,
-                ..SnowflakeRequest::new(
-                    &self.http,
-                    text(&response.data, "getResultUrl"),
-                    &[],
-                    None,
-                )?
-            })?;
-        }
-        Ok(response)
-    }
-
-    /// Runs a statement, and returns the description of its result.
-    pub(super) fn run(&self, sql: &str) -> io::Result<Value> {
-        self.submit(sql, StatementMode::Run, None)?.data()
-    }
-
-    /// Sends a request whose failure does no harm.
-    fn send_best_effort(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
-        if let Err(error) =
-            SnowflakeRequest::new(&self.http, path, settings, Some(body)).and_then(|call| {
-                self.call(&SnowflakeRequest {
-                    kind: RequestKind::Cleanup,
-                    ..call
-                })
+            let batch = batch.project(&positions).map_err(io::Error::other)?;
+            each_text_row(&batch, &mut |cells| {
+                rows.push(std::array::from_fn(|index| {
+                    let cell = cells.get(index).copied().flatten();
+                    String::from_utf8_lossy(cell.unwrap_or_default()).into_owned()
+                }));
+                Ok(())
             })
-        {
-            tracing::debug!(%error, path, "the server ends the statement or the session later");
-        }
+        };
+
+        let sql = with_plain_backslashes(sql);
+        let result = self.connection.query(&sql, &UNINTERRUPTED, &mut each_batch);
+        result.map_err(StatementError)?;
+        Ok(rows)
     }
 }
 
-impl Drop for SnowflakeClient {
-    /// The end of the session removes its temporary tables, and undoes a transaction that has
-    /// failed.
-    fn drop(&mut self) {
-        self.send_best_effort("/session", &[("delete", "true")], &json!({}));
-    }
-}
-
-impl SnowflakeResponse {
-    pub(super) fn is_missing(&self) -> bool {
-        self.code.as_deref() == Some(DOES_NOT_EXIST)
+impl StatementError {
+    pub(super) fn is_missing_object(&self) -> bool {
+        matches!(&self.0, AdbcError::Driver(error) if error.vendor_code == DOES_NOT_EXIST)
     }
 
     pub(super) fn mentions(&self, word: &str) -> bool {
-        self.message
-            .as_ref()
-            .is_some_and(|message| message.contains(word))
+        matches!(&self.0, AdbcError::Driver(error) if error.message.contains(word))
     }
+}
 
-    /// The result, or an error without the values that many messages of the server contain.
-    pub(super) fn data(self) -> io::Result<Value> {
-        if self.success {
-            return Ok(self.data);
+impl From<StatementError> for io::Error {
+    fn from(StatementError(error): StatementError) -> Self {
+        match error {
+            AdbcError::Io(error) => error,
+            AdbcError::Driver(error) => without_values(&error),
+            AdbcError::NotInstalled(_) | AdbcError::NotLoadable { .. } => Self::other(error),
         }
+    }
+}
 
-        let code = self.code.as_deref().unwrap_or_default();
-        let state = text(&self.data, "sqlState");
-        let id = text(&self.data, "queryId");
-        let message = self
-            .message
-            .as_deref()
-            .unwrap_or_default()
-            .split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ");
-        let message = message.trim_end_matches('.');
-        let history = if id.is_empty() {
-            String::new()
-        } else {
-            format!(", which the query history explains under the ID {id}")
-        };
+/// Many messages of the server quote values, and those of the driver quote signed URLs.
+fn without_values(error: &DriverError) -> io::Error {
+    let (code, message) = (error.vendor_code, error.summary());
+    let is_execution_error = (100_000..200_000).contains(&code);
 
-        Err(match (code, state.get(..2).unwrap_or_default()) {
-            ("003001", _) => io::Error::new(
-                ErrorKind::PermissionDenied,
-                format!("{message}; grant it to the role of the connection"),
-            ),
-            ("000606", _) => io::Error::other(
-                "the session has no warehouse that its role may use; name one in the address: \
-                 `?warehouse=NAME`",
-            ),
-            // The session has ended, or a statement was stopped.
-            _ if code.starts_with("390") || state.starts_with("57") => {
-                io::Error::other(format!("{message}; {RETRY_HINT}"))
-            }
-            // The compiler sees no rows. The codes of errors during execution start with 1.
-            (_, "42" | "02") if !code.starts_with('1') => rejected(message),
-            (_, "22") if code.starts_with('1') => rejected(format!(
-                "a value does not fit the type of its column (error {code}{history}); change \
-                 that type, or cast the value"
-            )),
-            _ => io::Error::other(format!("Snowflake reports the error {code}{history}")),
-        })
+    match (code, error.sqlstate.get(..2).unwrap_or_default()) {
+        (INSUFFICIENT_PRIVILEGES, _) => io::Error::new(
+            ErrorKind::PermissionDenied,
+            format!("{message}; grant it to the role of the connection"),
+        ),
+        (NO_WAREHOUSE, _) => io::Error::other(
+            "the session has no warehouse that its role may use; name one in the address: \
+             `?warehouse=NAME`",
+        ),
+        // The session has expired, or a statement was canceled.
+        (390_000..391_000, _) | (_, "57") => io::Error::other(format!("{message}; {RETRY_HINT}")),
+        // The compiler sees no rows.
+        (_, "42" | "02") if !is_execution_error => rejected(message),
+        (_, "22") if is_execution_error => rejected(format!(
+            "a value does not fit the type of its column (error {code}); change that type, or \
+             cast the value"
+        )),
+        // The driver has its own range of codes.
+        (..=0 | 260_000..280_000, _) => io::Error::other(format!(
+            "the driver cannot exchange data with Snowflake or its storage (error {code}); check that the \
+             network allows the hosts in `select system$allowlist()`, and {RETRY_HINT}"
+        )),
+        _ => io::Error::other(format!(
+            "Snowflake reports the error {code:06}; the query history has the details under the \
+             tag `runi`"
+        )),
     }
 }
 

@@ -8,31 +8,30 @@
 //! version in [`VERSIONS`], and the transaction fails unless that is still the version that the
 //! session saw before its first read.
 
-mod cells;
 mod client;
-mod http;
 mod login;
-mod result;
 mod types;
 mod upload;
 
 use super::endpoint::TableAddress;
 use super::session::{
-    ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows,
-    column_name, list, number, query_strings,
+    ColumnDomain, ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn,
+    StagedRows, column_name, list, number, query_strings,
 };
-use client::{SnowflakeClient, StatementMode, text};
+use crate::adbc::AdbcConnection;
+use client::{SnowflakeClient, UNINTERRUPTED};
 use runi_io::RETRY_HINT;
 use runi_model::ir::{SnowflakeUrl, TableName};
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
-use serde_json::Value;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::AtomicBool;
 use zeroize::Zeroizing;
 
 const VERSIONS: &str = "runi_versions";
+
+const TIMESTAMP: &str = "YYYY-MM-DD HH24:MI:SS.FF9";
 
 /// A string that cannot be cast to a number, which aborts a conflicting transaction.
 const CONFLICT_MARKER: &str = "runi_overtaken";
@@ -81,47 +80,35 @@ fn upper(name: &str) -> String {
 }
 
 impl SnowflakeSession {
-    pub(super) fn open(url: &str, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
+    /// Logs in with a loaded Snowflake driver.
+    pub(super) fn open(
+        connection: AdbcConnection,
+        url: &str,
+        secret: Option<Zeroizing<Vec<u8>>>,
+    ) -> io::Result<Self> {
         let url = SnowflakeUrl::parse(url).ok_or(ErrorKind::InvalidInput)?;
         Ok(Self {
-            client: SnowflakeClient::open(&url, secret)?,
+            client: SnowflakeClient::open(connection, &url, secret)?,
             held: Vec::new(),
             changes: Vec::new(),
             home: None,
         })
     }
 
-    fn read(&self, result: &Value, each: &mut RowCallback<'_>) -> io::Result<()> {
-        let is_exact = |column: &Value| ["text", "fixed"].contains(&text(column, "type"));
-        if !result::is_arrow(result) && !result::items(result, "rowtype").iter().all(is_exact) {
-            return Err(io::Error::other(
-                "the server has sent rows as JSON instead of Arrow, and JSON would not keep all \
-                 values",
-            ));
-        }
-        result::each_row(&self.client.http, result, each)
-    }
-
     /// The keys of a kind, as rows with the name of a key and of one of its columns.
-    fn keys(&self, kind: &str, table: &TableName) -> io::Result<Vec<[String; 2]>> {
-        let result = match self
-            .client
-            .run(&format!("show {kind} keys in table {}", self.name(table)))
-        {
+    fn keys(&mut self, kind: &str, table: &TableName) -> io::Result<Vec<[String; 2]>> {
+        let sql = format!("show {kind} keys in table {}", self.name(table));
+        let names = [
+            "schema_name",
+            "constraint_name",
+            "key_sequence",
+            "column_name",
+        ];
+        let mut rows = match self.client.named(&sql, names).map_err(io::Error::from) {
             // It is a view.
             Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(Vec::new()),
-            result => result?,
+            rows => rows?,
         };
-        let mut rows = result::named(
-            &self.client.http,
-            &result,
-            [
-                "schema_name",
-                "constraint_name",
-                "key_sequence",
-                "column_name",
-            ],
-        )?;
 
         rows.retain(|[schema, ..]| schema.eq_ignore_ascii_case(&table.schema));
         rows.sort_by_key(|[_, key, sequence, _]| (key.clone(), sequence.parse::<u32>().ok()));
@@ -134,15 +121,13 @@ impl SnowflakeSession {
 
 impl SqlSession for SnowflakeSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        self.client
-            .submit(sql, StatementMode::Compile, None)?
-            .data()?;
+        self.client.compile(sql)?;
         self.changes.push(sql.to_owned());
         Ok(())
     }
 
     fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
-        self.read(&self.client.run(sql)?, each)
+        self.query_until(sql, &UNINTERRUPTED, each)
     }
 
     fn query_until(
@@ -151,17 +136,11 @@ impl SqlSession for SnowflakeSession {
         interrupt: &AtomicBool,
         each: &mut RowCallback<'_>,
     ) -> io::Result<()> {
-        self.read(
-            &self
-                .client
-                .submit(sql, StatementMode::Run, Some(interrupt))?
-                .data()?,
-            each,
-        )
+        Ok(self.client.query(sql, interrupt, each)?)
     }
 
     fn scratch(&mut self, sql: &str) -> io::Result<()> {
-        self.client.run(sql).map(drop)
+        Ok(self.client.run(sql, &UNINTERRUPTED)?)
     }
 
     fn define(&mut self, sql: &str) -> io::Result<()> {
@@ -179,32 +158,20 @@ impl SqlSession for SnowflakeSession {
         all.extend(self.held.drain(..).map(|held| held.guard()));
         all.append(&mut self.changes);
         all.push("commit".to_owned());
-        // Emulators take only one statement at a time.
-        let (requests, task) = if self.client.http.is_local {
-            (all, StatementMode::Run)
-        } else {
-            (vec![all.join(";\n")], StatementMode::RunSeveral(all.len()))
-        };
 
-        for sql in requests {
-            let response = self.client.submit(&sql, task, None)?;
-            if !response.success {
-                if let Err(error) = self.scratch("rollback") {
-                    tracing::debug!(%error, "the end of the session undoes the transaction");
-                }
-                if response.mentions(CONFLICT_MARKER) {
-                    return Err(io::Error::other(format!(
-                        "another run has loaded the table in the meantime; {RETRY_HINT}"
-                    )));
-                }
-                // The rows have passed all checks, so this is not a permanent rejection.
-                return response
-                    .data()
-                    .map(drop)
-                    .map_err(|error| io::Error::other(error.to_string()));
-            }
+        let Err(error) = self.client.run_all(&all) else {
+            return Ok(());
+        };
+        if let Err(error) = self.scratch("rollback") {
+            tracing::debug!(%error, "the end of the session undoes the transaction");
         }
-        Ok(())
+
+        Err(io::Error::other(if error.mentions(CONFLICT_MARKER) {
+            format!("another run has loaded the table in the meantime; {RETRY_HINT}")
+        } else {
+            // The rows have passed all checks, so this is not a permanent rejection.
+            io::Error::from(error).to_string()
+        }))
     }
 
     fn hold(&mut self, address: &TableAddress) -> io::Result<bool> {
@@ -247,20 +214,14 @@ impl SqlSession for SnowflakeSession {
             row,
             version: version.unwrap_or(0),
         };
-        self.client
-            .submit(&held.guard(), StatementMode::Compile, None)?
-            .data()?;
+        self.client.compile(&held.guard())?;
         self.held.push(held);
         Ok(true)
     }
 
     /// Even `if not exists` needs the privilege to create schemas.
     fn create_schema(&mut self, table: &TableName) -> io::Result<()> {
-        let found = result::named(
-            &self.client.http,
-            &self.client.run("show terse schemas")?,
-            ["name"],
-        )?;
+        let found = self.client.named("show terse schemas", ["name"])?;
         if found
             .iter()
             .any(|[name]| *name == table.schema.to_ascii_uppercase())
@@ -283,13 +244,9 @@ impl SqlSession for SnowflakeSession {
         let lines = format!("runi_lines_{}", self.held.len());
         // Its stage needs no privilege, and it ends with the session.
         self.scratch(&format!("create temporary table {lines} (v variant)"))?;
-        let sent = upload::rows(&self.client, &lines, rows, columns)?;
+        let sent = upload::rows(&mut self.client, &lines, rows, columns)?;
 
-        let run = |sql: String| {
-            self.client
-                .submit(&sql, StatementMode::Run, Some(rows.interrupt))?
-                .data()
-        };
+        let mut run = |sql: String| self.client.run(&sql, rows.interrupt);
         if sent > 0 {
             run(format!(
                 "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) \
@@ -343,20 +300,13 @@ impl SqlSession for SnowflakeSession {
 
     /// Unlike a query of `information_schema`, these statements need no warehouse.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
-        let response = self.client.submit(
-            &format!("describe table {}", self.name(table)),
-            StatementMode::Run,
-            None,
-        )?;
-        if response.is_missing() {
-            return Ok(None);
-        }
+        let sql = format!("describe table {}", self.name(table));
+        let names = ["name", "type", "kind", "null?", "default"];
+        let columns = match self.client.named(&sql, names) {
+            Err(error) if error.is_missing_object() => return Ok(None),
+            columns => columns?,
+        };
 
-        let columns = result::named(
-            &self.client.http,
-            &response.data()?,
-            ["name", "type", "kind", "null?", "default"],
-        )?;
         let mut relation = SqlRelation {
             columns: columns.into_iter().map(types::column).collect(),
             keys_are_hints: true,
@@ -399,7 +349,13 @@ impl SqlSession for SnowflakeSession {
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let name = column_name(&column.name);
+        // The driver misreads some precisions of times, and overflows after the year 2262.
         Ok(match column.ty.as_str() {
+            _ if column.values == ColumnDomain::Instants => {
+                format!("to_varchar(convert_timezone('UTC', {name}), '{TIMESTAMP}') || 'Z'")
+            }
+            ty if ty.starts_with("timestamp") => format!("to_varchar({name}, '{TIMESTAMP}')"),
+            ty if ty.starts_with("time") => format!("to_varchar({name}, 'HH24:MI:SS.FF9')"),
             // The server would indent it.
             types::JSON => format!("to_json(cast({name} as variant))"),
             "vector" => format!("to_json(cast({name} as array))"),

@@ -252,6 +252,7 @@ pub(super) fn a_written_dataset_is_discovered(fixture: &Fixture) {
         DiscoveredDatasets::Tables(tables) => {
             assert!(tables.sql.to_lowercase().contains("note"), "{}", tables.sql);
         }
+        DiscoveredDatasets::Schemas { selected, .. } => assert_eq!(selected.len(), 1),
         DiscoveredDatasets::Topics(topics) => {
             discovery
                 .describe_topic(&fixture.location, &name, 1)

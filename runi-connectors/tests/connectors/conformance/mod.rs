@@ -18,6 +18,7 @@ mod state_files;
 use fixture::OptionalTrait::{self, Changes, Discovery, Eraser, Maintenance, State};
 use fixture::{Fixture, unique_name};
 use load::replace_by;
+use runi_connectors::adbc::DriverHost;
 use runi_connectors::plugin::PluginConnector;
 use runi_connectors::postgres::PostgresConnector;
 use runi_connectors::sql::SqlConnector;
@@ -155,8 +156,16 @@ fn database_file(system: DatabaseSystem) -> Fixture {
         DataLocation::new("shop.db/orders", format),
         WriteMode::Append,
         SQL_TRAITS,
-        |root| SqlConnector::new(BTreeMap::new(), SecretOrigins::new(), root.to_owned()).into(),
+        |root| sql_connector(BTreeMap::new(), SecretOrigins::new(), root),
     )
+}
+
+fn sql_connector(
+    logins: BTreeMap<String, DatabaseLogin>,
+    secrets: SecretOrigins,
+    root: &std::path::Path,
+) -> runi_io::connector::Connector {
+    SqlConnector::new(logins, secrets, root.to_owned(), DriverHost::InProcess).into()
 }
 
 /// The address of the database in `$RUNI_TEST_DATABASE_URL`, and its connection `shop`.
@@ -197,7 +206,7 @@ fn mysql_table() -> Fixture {
     };
     let location = DataLocation::new(format!("{database}/{}", unique_name()), format);
     Fixture::new(location, WriteMode::Append, SQL_TRAITS, move |root| {
-        SqlConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
+        sql_connector(logins.clone(), SecretOrigins::new(), root)
     })
 }
 
@@ -214,7 +223,7 @@ fn snowflake_table() -> Fixture {
     };
     let location = DataLocation::new(format!("{database}/public.{}", unique_name()), format);
     Fixture::new(location, WriteMode::Append, SQL_TRAITS, move |root| {
-        SqlConnector::new(logins.clone(), secrets.clone(), root.to_owned()).into()
+        sql_connector(logins.clone(), secrets.clone(), root)
     })
 }
 

@@ -38,6 +38,7 @@ fn encrypted(path: &str, key: &str) -> DataLocation {
         path,
         StorageFormat::Parquet {
             encryption_key: Some(format!("secret://keys/{key}")),
+            compression: runi_model::ir::Compression::Auto,
         },
     )
 }

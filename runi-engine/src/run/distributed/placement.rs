@@ -121,6 +121,7 @@ fn node_reason(pipeline: &Pipeline, root: NodeId, node: &PipelineNode) -> Option
 fn source_reason(source: &SourceNode) -> Option<&'static str> {
     match &source.location.format {
         _ if source.since.is_some() => Some("`since=COLUMN` compares all rows with one checkpoint"),
+        _ if source.location.is_http_api() => Some("each page of an API leads to the next"),
         StorageFormat::Csv(_)
         | StorageFormat::FixedWidth(_)
         | StorageFormat::Json { .. }
@@ -131,6 +132,7 @@ fn source_reason(source: &SourceNode) -> Option<&'static str> {
         }
         StorageFormat::Spreadsheet(_)
         | StorageFormat::Arrow
+        | StorageFormat::Avro
         | StorageFormat::Kafka(_)
         | StorageFormat::Plugin(_) => Some("its source cannot be split"),
     }

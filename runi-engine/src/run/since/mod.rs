@@ -37,7 +37,7 @@ pub(super) use source::{IncrementalSource, SourceCheckpoint, SourceSettings};
 use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;
 use runi_io::source::ReadFiles;
-use runi_model::ir::{Pipeline, RowRoute, WriteMode};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -65,6 +65,10 @@ pub(super) struct SinkKinds {
     pub(super) appends: bool,
     /// Whether a sink replaces the earlier version of the row.
     pub(super) upserts: bool,
+    /// Whether each sink keeps one row, or one history, for each key of its contract.
+    pub(super) only_merges: bool,
+    /// Whether each sink has `delete=`, and is no history, which would need the time of a delete.
+    pub(super) applies_deletes: bool,
 }
 
 impl SinkKinds {
@@ -78,7 +82,23 @@ impl SinkKinds {
                 .map(|sink| &sink.mode)
         };
 
+        // `mode=replace` would swap a whole group of rows for those that have changed.
+        let is_merge = |sink: &SinkNode| {
+            let contract = sink.contract.as_ref().map(|binding| &binding.contract);
+            let is_key = |key: &[String]| key.iter().all(|it| sink.mode.key().contains(it));
+            matches!(sink.mode, WriteMode::History { .. })
+                || contract.is_some_and(|contract| contract.unique_columns().any(is_key))
+        };
+        let mut data_sinks = pipeline
+            .sinks
+            .iter()
+            .filter(|it| it.route != RowRoute::Invalid);
+
         Self {
+            only_merges: !accumulates && data_sinks.all(is_merge),
+            applies_deletes: modes().all(|mode| {
+                matches!(mode, WriteMode::Replace { .. }) && mode.requested_delete().is_some()
+            }),
             appends: accumulates || modes().any(|mode| *mode == WriteMode::Append),
             upserts: !accumulates && modes().any(|mode| *mode != WriteMode::Append),
         }

@@ -143,23 +143,19 @@ fn old_versions_are_deleted_with_the_files_that_only_they_need() {
     assert_eq!(ids(&fixture, "out/merged"), rows(20));
     fixture.maintain("out/merged", MaintenanceTask::Restore(19));
     assert_eq!(ids(&fixture, "out/merged"), rows(19));
-    // The small files and the vectors have no tombstones.
+    // The protocol requires the tombstones of all files that were removed within the retention.
     for table in ["out/added", "out/merged"] {
         let checkpoint =
             File::open(fixture.path(&entry(table, 19).replace(".json", ".checkpoint.parquet")))
                 .unwrap();
-        let batch = ParquetRecordBatchReaderBuilder::try_new(checkpoint)
+        let tombstones: usize = ParquetRecordBatchReaderBuilder::try_new(checkpoint)
             .unwrap()
             .build()
             .unwrap()
-            .next()
-            .unwrap()
-            .unwrap();
-        assert_eq!(
-            batch.column_by_name("remove").unwrap().null_count(),
-            batch.num_rows(),
-            "{table}"
-        );
+            .map(Result::unwrap)
+            .map(|it| it.num_rows() - it.column_by_name("remove").unwrap().null_count())
+            .sum();
+        assert!(tombstones > 0, "{table}");
     }
 }
 

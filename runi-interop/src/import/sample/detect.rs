@@ -45,11 +45,13 @@ pub(super) fn detect(
     match format {
         ImportFormat::Parquet => found.location.format = ir::StorageFormat::parquet(),
         ImportFormat::Arrow => found.location.format = ir::StorageFormat::Arrow,
+        ImportFormat::AvroData => found.location.format = ir::StorageFormat::Avro,
         ImportFormat::Spreadsheet => {
             let detected = detect_sheet(path, sheet)?;
             if !detected.others.is_empty() {
                 found.remarks.push(format!(
-                    "the workbook also has {}; `runi contract gen --sheet` reads another sheet",
+                    "the workbook also has {}; `runi contract gen --sheet` reads another sheet, \
+                     and `sheet=\"*\"` in a source reads all of them",
                     quoted_list(&detected.others)
                 ));
             }

@@ -140,7 +140,10 @@ fn read_file(
     detected: &DetectedFormat,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
-    let has_schema = matches!(format, ImportFormat::Parquet | ImportFormat::Arrow);
+    let has_schema = matches!(
+        format,
+        ImportFormat::Parquet | ImportFormat::Arrow | ImportFormat::AvroData
+    );
     let declared = has_schema
         .then(|| arrow::read_schema(format, full))
         .transpose()?;

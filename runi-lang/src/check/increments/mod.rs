@@ -274,8 +274,8 @@ impl<'c> IncrementAnalysis<'c, '_, '_> {
         endpoints
             .filter(|(_, endpoint)| !endpoint.previous)
             .filter(|(at, endpoint)| match &endpoint.location {
-                Some(location) if location.path.contains("${start}") => true,
-                Some(location) if location.path.contains("${end}") => false,
+                Some(location) if location.has_placeholder("${start}") => true,
+                Some(location) if location.has_placeholder("${end}") => false,
                 _ => is_filtered(*at),
             })
             .map(|(at, _)| self.view_name(at).to_owned())

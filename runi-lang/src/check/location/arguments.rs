@@ -125,13 +125,18 @@ impl EndpointArguments<'_, '_> {
                 Some(DataLocation::new(path, StorageFormat::Json { compression }))
             }
             "parquet" => {
-                let encryption_key = self.encryption_key();
-                Some(DataLocation::new(
-                    self.path()?,
-                    StorageFormat::Parquet { encryption_key },
-                ))
+                let format = StorageFormat::Parquet {
+                    encryption_key: self.encryption_key(),
+                    // The codec is inside the file, so its extension implies none.
+                    compression: self.compression(""),
+                };
+                Some(DataLocation::new(self.path()?, format))
             }
             "arrow" => Some(DataLocation::new(self.path()?, StorageFormat::Arrow)),
+            "avro" => Some(DataLocation::new(
+                self.source_path("avro")?,
+                StorageFormat::Avro,
+            )),
             runi_model::ir::KAFKA => self.topic(),
             "delta" => Some(DataLocation::new(
                 self.table_or_path()?,
@@ -177,7 +182,7 @@ impl EndpointArguments<'_, '_> {
                     .with_label("everyone who can read the repository or a run log can read this")
                     .with_help(
                         "remove it; object stores take their credentials from \
-                         `[env.NAME.stores]`, and files on web servers must be public",
+                         `[env.NAME.stores]`, and web servers from `headers=`",
                     ),
             );
             self.is_valid = false;
@@ -202,7 +207,8 @@ impl EndpointArguments<'_, '_> {
             return None;
         }
 
-        if self.kind == EndpointKind::Sink && value.text.contains(['*', '?']) {
+        let is_on_web = matches!(scheme(&value.text), Some("http" | "https"));
+        if self.kind == EndpointKind::Sink && !is_on_web && value.text.contains(['*', '?']) {
             self.report(
                 value.span,
                 format!("a sink cannot write to the pattern `{}`", value.text),
@@ -362,7 +368,10 @@ impl EndpointArguments<'_, '_> {
                 None => format!(
                     "add `url = \"{}://user@host/database\"` under `[env.{}.connections.{}]` in \
                      `Runi.toml`",
-                    self.values.get("type").map_or(POSTGRES, |ty| &ty.text),
+                    match self.values.get("type").map_or(POSTGRES, |ty| &ty.text) {
+                        "adbc" => "adbc+DRIVER",
+                        scheme => scheme,
+                    },
                     environment.name,
                     connection.text
                 ),
@@ -748,7 +757,7 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// Reports arguments that the connector does not have.
-    pub(super) fn report_unknown(&mut self) {
+    pub(super) fn report_unknown(&mut self, location: &DataLocation) {
         let ty = self
             .values
             .get("type")
@@ -777,6 +786,9 @@ impl EndpointArguments<'_, '_> {
         };
         if self.kind == EndpointKind::Sink && ty == "delta" {
             known.extend(["deletion_vectors", "time_travel"]);
+        }
+        if self.takes_http_arguments(location) {
+            known.extend(super::http::ARGUMENTS);
         }
         if self.takes_pushdown() {
             known.push(super::PUSHDOWN);
@@ -834,13 +846,9 @@ pub(crate) fn embedded_credentials(path: &str) -> Option<&'static str> {
     let is_container =
         |user: &str| matches!(scheme, "az" | "abfs" | "abfss") && !user.contains(':');
 
-    if userinfo(path).is_some_and(|user| !is_container(user)) {
-        Some("the address must not contain a user or a password")
-    } else if !is_bucket(path) && path.contains('?') {
-        Some("the address of a web server must not contain a query, which can hold a token")
-    } else {
-        None
-    }
+    userinfo(path)
+        .filter(|user| !is_container(user))
+        .map(|_| "the address must not contain a user or a password")
 }
 
 #[cfg(test)]
@@ -853,7 +861,6 @@ mod tests {
             "http://ann:secret@host/a.csv",
             "http://ann:sec/ret@host/a.csv",
             "https://token@host/a.csv",
-            "https://host/a.csv?sig=secret",
             "s3://key:secret@bucket/a.csv",
             "abfss://container:secret@account.dfs.core.windows.net/a.csv",
         ] {

@@ -1,7 +1,7 @@
-//! The arguments for tables in MySQL, SQLite, DuckDB and Snowflake.
+//! The arguments for tables in every [`DatabaseSystem`].
 
 use super::arguments::EndpointArguments;
-use super::{EndpointArgument, SinkMode};
+use super::{EndpointArgument, EndpointKind, SinkMode};
 use crate::check::interval::any_interval_glob;
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, StorageFormat, scheme};
@@ -9,6 +9,12 @@ use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, StorageFormat, sche
 impl EndpointArguments<'_, '_> {
     /// `table=` of the database of `connection=`, or of the file at `path=`.
     pub(super) fn table_of(&mut self, system: DatabaseSystem) -> Option<DataLocation> {
+        if system == DatabaseSystem::Adbc && self.kind == EndpointKind::Sink {
+            let help = "write to `type=snowflake`, `postgres`, `mysql` or `delta`";
+            self.report_at("type", "a sink cannot write `type=adbc`".to_owned(), help);
+            return None;
+        }
+
         let table = self.required("table", "name the table: `table=orders`")?;
         if system.table(&table.text).is_none() {
             let help = if system.has_schemas() {

@@ -34,8 +34,8 @@ pub(super) fn names(kind: EndpointKind, ty: &str) -> Vec<&'static str> {
         }
         (EndpointKind::Source, "json") => &[&["encoding", "root"], TIMES, FILE],
         (EndpointKind::Source, "spreadsheet") => &[NUMBERS, TIMES, FILE],
-        (EndpointKind::Source, "parquet" | "arrow") => &[FILE],
-        (EndpointKind::Source, "delta") => &[&["version", "timestamp"]],
+        (EndpointKind::Source, "parquet" | "arrow" | "avro") => &[FILE],
+        (EndpointKind::Source, "delta") => &[&["version", "timestamp", "deleted"]],
         _ => &[],
     };
     groups.concat()
@@ -60,7 +60,7 @@ pub(super) fn equivalent_argument(foreign: &str) -> Option<&'static str> {
 
 impl EndpointArguments<'_, '_> {
     /// The value of an argument. Reports one that `parse` does not accept.
-    fn parsed<T>(
+    pub(super) fn parsed<T>(
         &mut self,
         key: &str,
         help: &str,
@@ -89,7 +89,7 @@ impl EndpointArguments<'_, '_> {
         })
     }
 
-    fn report_at(&mut self, key: &str, message: String, help: &str) {
+    pub(super) fn report_at(&mut self, key: &str, message: String, help: &str) {
         let span = self
             .values
             .get(key)
@@ -99,9 +99,12 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// The path of a type that can only be read.
-    fn source_path(&mut self, ty: &str) -> Option<String> {
+    pub(super) fn source_path(&mut self, ty: &str) -> Option<String> {
         if self.kind == EndpointKind::Sink {
-            let help = "write `type=csv`; Excel opens it correctly with `encoding=\"utf-8-sig\"`";
+            let help = match ty {
+                "avro" => "write `type=parquet`, or `type=kafka` with `format=avro`",
+                _ => "write `type=csv`; Excel opens it correctly with `encoding=\"utf-8-sig\"`",
+            };
             self.report_at("type", format!("a sink cannot write `type={ty}`"), help);
             return None;
         }
@@ -128,6 +131,9 @@ impl EndpointArguments<'_, '_> {
             name: self.parsed("sheet", "write the name on the tab of the sheet", |name| {
                 (!name.is_empty()).then(|| name.to_owned())
             }),
+            name_field: self.parsed("sheetname", "write the name of a string field", |name| {
+                (!name.is_empty()).then(|| name.to_owned())
+            }),
             range: self
                 .parsed("range", ranges, CellRange::parse)
                 .unwrap_or(CellRange::ALL),
@@ -144,6 +150,11 @@ impl EndpointArguments<'_, '_> {
             stop_at_empty: self.boolean("stop_at_empty", false),
             nulls: self.nulls(),
         };
+
+        if sheet.name_field.is_some() && sheet.header == 0 {
+            let message = "`sheetname=` needs a header".to_owned();
+            self.report_at("sheetname", message, "remove it, or `header=false`");
+        }
         Some(DataLocation::new(path, StorageFormat::Spreadsheet(sheet)))
     }
 
@@ -260,6 +271,7 @@ impl EndpointArguments<'_, '_> {
         FileOptions {
             filename: field("filename"),
             file_modified: field("file_modified"),
+            deleted: field("deleted"),
             encoding: self.parsed("encoding", encodings, encoding).flatten(),
             skip: self
                 .parsed(
@@ -271,6 +283,7 @@ impl EndpointArguments<'_, '_> {
             root: self.parsed("root", roots, root),
             notation: self.notation(),
             as_of: self.as_of(),
+            http: None,
         }
     }
 
@@ -379,7 +392,7 @@ fn encoding(label: &str) -> Option<Option<String>> {
 
 /// The keys of `data.items`, `$.data.items[*]` or `/data/items`. Only the last form, a JSON
 /// Pointer, can have keys with dots.
-fn root(text: &str) -> Option<Vec<String>> {
+pub(super) fn root(text: &str) -> Option<Vec<String>> {
     if let Some(pointer) = text.strip_prefix('/') {
         return Some(
             pointer

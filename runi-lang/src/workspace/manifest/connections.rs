@@ -3,7 +3,7 @@
 use super::read::read_reference;
 use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
-use runi_model::ir::{DatabaseSystem, database, has_password, scheme};
+use runi_model::ir::{database, has_password, scheme};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeTable;
@@ -34,8 +34,11 @@ const WANTED: &str = "an address such as `postgres://user@host:5432/database?ssl
      `mysql://user@host/database`, with one server and one database";
 
 const WANTED_FOR_SNOWFLAKE: &str = "an address such as \
-     `snowflake://user@myorg-myaccount/database?warehouse=small&role=loader`; its other settings \
-     are `sslrootcert`, and `authenticator=programmatic_access_token` or `oauth`";
+     `snowflake://user@myorg-myaccount/database?warehouse=small&role=loader`; its only other \
+     setting is `authenticator=programmatic_access_token` or `oauth`";
+
+const WANTED_FOR_ADBC: &str = "an address such as `adbc+postgresql://user@host:5432/database`, \
+     with the name of an installed driver, and without file paths in its options";
 
 /// Adds the connections in `table` to `known`.
 pub(super) fn read(
@@ -81,16 +84,12 @@ pub(super) fn read(
                 .push(problems::password_in_url(reader.span(&url)));
         }
         if database(&connection.url).is_none() {
-            let is_snowflake = scheme(&connection.url) == Some(DatabaseSystem::Snowflake.name());
-            reader.report_invalid(
-                &url,
-                "url",
-                if is_snowflake {
-                    WANTED_FOR_SNOWFLAKE
-                } else {
-                    WANTED
-                },
-            );
+            let wanted = match scheme(&connection.url).unwrap_or_default() {
+                "snowflake" => WANTED_FOR_SNOWFLAKE,
+                _ if connection.url.starts_with("adbc") => WANTED_FOR_ADBC,
+                _ => WANTED,
+            };
+            reader.report_invalid(&url, "url", wanted);
         } else {
             known.insert(name.get_ref().to_string(), connection);
         }

@@ -1,22 +1,71 @@
 //! Functions on lists.
 
-use super::kernel::ValueKind::{Item, List};
+use super::ArgumentError;
+use super::kernel::ValueKind::{Float, Item, List};
 use super::kernel::{Kernel, required};
-use arrow::array::{Array, ArrayRef, AsArray, UInt64Array};
-use arrow::compute::take;
+use arrow::array::{Array, ArrayRef, AsArray, Float64Array, UInt64Array};
+use arrow::compute::{cast, take};
+use arrow::datatypes::{DataType, Float64Type};
 use arrow::row::{RowConverter, SortField};
 use datafusion::common::Result;
 use rustc_hash::FxHashMap;
 use std::cmp::Reverse;
+use std::sync::Arc;
 
-pub(super) const KERNELS: &[Kernel] = &[Kernel {
+const MODE: Kernel = Kernel {
     name: "list_mode",
     parameters: &[List],
     optional: 0,
     result: Item,
     adds_nulls: true,
     evaluate: modes,
-}];
+};
+
+pub(super) const KERNELS: &[Kernel] = &[
+    MODE,
+    Kernel {
+        name: "list_median",
+        result: Float,
+        evaluate: |args| summarize(args, median),
+        ..MODE
+    },
+    Kernel {
+        name: "list_mad",
+        result: Float,
+        evaluate: |args| {
+            summarize(args, |numbers| {
+                let center = median(numbers)?;
+                numbers.iter_mut().for_each(|it| *it = (*it - center).abs());
+                median(numbers)
+            })
+        },
+        ..MODE
+    },
+];
+
+/// Applies `statistic` to the numbers of each list, ignoring nulls.
+fn summarize(args: &[ArrayRef], statistic: fn(&mut [f64]) -> Option<f64>) -> Result<ArrayRef> {
+    let [lists] = required(args)?;
+    let lists = lists.as_list::<i32>();
+    if !lists.value_type().is_numeric() && !lists.value_type().is_null() {
+        return Err(ArgumentError::NotNumbers.into());
+    }
+
+    let summary = |list: ArrayRef| {
+        let list = cast(&list, &DataType::Float64).ok()?;
+        let numbers = list.as_primitive::<Float64Type>().iter().flatten();
+        statistic(&mut numbers.collect::<Vec<_>>())
+    };
+    let results: Float64Array = lists.iter().map(|list| list.and_then(summary)).collect();
+    Ok(Arc::new(results))
+}
+
+fn median(numbers: &mut [f64]) -> Option<f64> {
+    // Every NaN is greater than all numbers, whatever its sign.
+    numbers.sort_unstable_by(|a, b| a.is_nan().cmp(&b.is_nan()).then(a.total_cmp(b)));
+    let lower = numbers.get(numbers.len().checked_sub(1)? / 2)?;
+    Some(lower.midpoint(*numbers.get(numbers.len() / 2)?))
+}
 
 /// The most frequent item of each list, ignoring nulls. Among equally frequent ones, the first.
 fn modes(args: &[ArrayRef]) -> Result<ArrayRef> {

@@ -152,6 +152,8 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Lists, "struct_extract(value, field)", "get_field($value, $field)"),
 
     Macro::new(Json, "jsonb_exists(json, key)", "list_any_match(list_concat(json_keys($json), list_transform(json_array_elements($json), lambda $each: if(json_type($each) = 'VARCHAR', $each ->> '$', null))), lambda $each: $each is not distinct from $key) or nullif($key is null, true)"),
+    Macro::new(Json, "jsonb_exists_all(json, keys)", "array_has_all(list_concat(json_keys($json), list_transform(json_array_elements($json), lambda $each: if(json_type($each) = 'VARCHAR', $each ->> '$', null))), array_compact(cast($keys as text[])))"),
+    Macro::new(Json, "jsonb_exists_any(json, keys)", "array_has_any(list_concat(json_keys($json), list_transform(json_array_elements($json), lambda $each: if(json_type($each) = 'VARCHAR', $each ->> '$', null))), array_compact(cast($keys as text[])))"),
     Macro::new(Json, "json_typeof(json)", "case json_type($json) when 'VARCHAR' then 'string' when 'BIGINT' then 'number' when 'UBIGINT' then 'number' when 'DOUBLE' then 'number' else lower(json_type($json)) end"),
 
     Macro::new(Aggregates, "count_if(condition)", "sum(cast($condition as integer))"),
@@ -161,6 +163,7 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Aggregates, "arg_min_null(value, key)", "first_value($value order by $key) filter (where $key is not null)"),
     Macro::new(Aggregates, "mode(value, direction = 'asc')", "list_mode(array_sort(array_agg($value), $direction))"),
     Macro::new(Aggregates, "percentile_disc(value, fraction, direction = 'asc')", "array_sort(array_agg($value), $direction, 'nulls last')[greatest(1, cast(ceil($fraction * count($value)) as bigint))]"),
+    Macro::new(Aggregates, "mad(x)", "list_mad(array_agg($x))"),
     Macro::new(Aggregates, "product(x)", "array_product(array_agg(cast($x as double)) filter (where $x is not null))"),
     Macro::new(Aggregates, "json_agg(value)", "to_json(array_agg($value))"),
     Macro::new(Aggregates, "json_object_agg(key, value)", "json('{' || string_agg(cast(to_json(cast($key as text)) as text) || ':' || coalesce(cast(to_json($value) as text), 'null'), ',') || '}')"),

@@ -53,6 +53,8 @@ pub(crate) enum ArgumentError {
     EmptyString,
     #[error("the number must not be negative")]
     NegativeNumber,
+    #[error("the items of the list must be numbers")]
+    NotNumbers,
 }
 
 impl From<ArgumentError> for DataFusionError {

@@ -41,6 +41,8 @@ enum Pattern {
     Currency,
     /// `S`.
     Sign,
+    /// `SG`, which stays at its position.
+    FixedSign,
     /// `MI`.
     Minus,
     /// `PR`.
@@ -79,7 +81,8 @@ impl NumberFormat {
                 '.' | 'D' => patterns.push(Pattern::Point),
                 ',' | 'G' => patterns.push(Pattern::Comma),
                 'L' => patterns.push(Pattern::Currency),
-                'S' if !is_followed_by('G') && !is_followed_by('S') => patterns.push(Pattern::Sign),
+                'S' if is_followed_by('G') => patterns.push(Pattern::FixedSign),
+                'S' if !is_followed_by('S') => patterns.push(Pattern::Sign),
                 'M' if is_followed_by('I') => patterns.push(Pattern::Minus),
                 'P' if is_followed_by('R') => patterns.push(Pattern::Brackets),
                 'F' if is_followed_by('M') => is_compact = true,
@@ -155,7 +158,7 @@ impl NumberFormat {
         let mut sign = match (is_sign_leading, has(Pattern::Brackets)) {
             (true, _) => either("-", "+"),
             (_, true) => either("<", blank),
-            _ if has(Pattern::Sign) || has(Pattern::Minus) => "",
+            _ if has(Pattern::Sign) || has(Pattern::FixedSign) || has(Pattern::Minus) => "",
             _ => either("-", blank),
         };
 
@@ -180,7 +183,7 @@ impl NumberFormat {
                 (Pattern::Comma, _) if has_digits => text.push(','),
                 (Pattern::Currency, _) => text.push(' '),
                 (Pattern::Sign, _) if is_sign_leading => {}
-                (Pattern::Sign, _) => text += either("-", "+"),
+                (Pattern::Sign | Pattern::FixedSign, _) => text += either("-", "+"),
                 (Pattern::Minus, _) => text += either("-", blank),
                 (Pattern::Brackets, _) => text += either(">", blank),
                 (Pattern::Literal(literal), _) => text.push(*literal),
@@ -192,7 +195,8 @@ impl NumberFormat {
 
     /// The digits, the point and the sign that the patterns find. Each takes at most one character.
     fn read(&self, text: &str) -> String {
-        let is_sign = |it: &Pattern| matches!(it, Pattern::Sign | Pattern::Minus);
+        let is_sign =
+            |it: &Pattern| matches!(it, Pattern::Sign | Pattern::FixedSign | Pattern::Minus);
         let has_sign = self.patterns.iter().any(is_sign);
         let mut fraction_left = self.scale();
 
@@ -222,6 +226,9 @@ impl NumberFormat {
                 Pattern::Comma => _ = chars.next_if_eq(&','),
                 Pattern::Currency => _ = chars.next_if(|it| !is_data(it)),
                 Pattern::Literal(_) => _ = chars.next(),
+                Pattern::FixedSign => {
+                    is_negative |= chars.next_if(|it| "+-".contains(*it)) == Some('-');
+                }
                 Pattern::Sign | Pattern::Minus | Pattern::Brackets => {
                     is_negative |= chars.next_if_eq(&'-').is_some();
                 }

@@ -16,6 +16,7 @@ mod stars;
 mod tables;
 
 pub(crate) use scope::Relation;
+pub(super) use tables::constraint_of;
 
 use super::corrections::written_name;
 use super::template::{Expander, Rewritten, take};
@@ -27,6 +28,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use expressions::Aliases;
 use scope::{Scope, respell};
+use std::collections::HashMap;
 
 /// Resolves the names of a query that can read `views`.
 pub(super) fn resolve_names(
@@ -39,6 +41,7 @@ pub(super) fn resolve_names(
         views,
         ctes: Vec::new(),
         scopes: Vec::new(),
+        schemas: HashMap::new(),
         generated_names: 0,
     };
     resolver.query(query).map(drop)
@@ -57,6 +60,8 @@ struct Resolver<'r, 't> {
     /// Innermost last, like `scopes`.
     ctes: Vec<CommonTable>,
     scopes: Vec<Scope>,
+    /// The schema with which each table was qualified. Both are in lower case.
+    schemas: HashMap<String, String>,
     generated_names: usize,
 }
 
@@ -308,7 +313,9 @@ impl Resolver<'_, '_> {
             }
         }
 
-        self.scopes.pop();
+        if let Some(scope) = self.scopes.pop() {
+            tables::qualify_repeated_using(&mut select.from, &scope);
+        }
         Ok(columns)
     }
 

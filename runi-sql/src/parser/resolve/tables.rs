@@ -1,14 +1,15 @@
 //! Resolves the items in `from`, and rewrites table functions as `unnest`.
 
 use super::expressions::Aliases;
-use super::scope::{Relation, quoted, respell};
+use super::scope::{Relation, Scope, quoted, respell};
 use super::{Resolver, single_ident};
 use crate::functions::registry::UNNEST;
+use crate::parser::common_columns::using_names;
 use crate::parser::template::Rewritten;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
-    Query, SetExpr, Spanned, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
-    visit_relations,
+    ObjectNamePart, Query, SetExpr, Spanned, TableAlias, TableAliasColumnDef, TableFactor,
+    TableWithJoins, visit_relations,
 };
 use std::ops::ControlFlow;
 
@@ -60,7 +61,10 @@ impl Resolver<'_, '_> {
         }
 
         let relation = match table {
-            TableFactor::Table { name, alias, .. } => self.named_table(name, alias),
+            TableFactor::Table { name, alias, .. } => {
+                self.remove_schema(name)?;
+                self.named_table(name, alias)
+            }
             TableFactor::Derived {
                 lateral,
                 subquery,
@@ -155,6 +159,34 @@ impl Resolver<'_, '_> {
             with_offset_alias: None,
             with_ordinality: *with_ordinality,
         }))
+    }
+
+    /// Views have no schemas, so `sales.orders` is the view `orders`. A query in which that would
+    /// confuse two tables is rejected.
+    fn remove_schema(&mut self, name: &mut ObjectName) -> Rewritten<()> {
+        let [
+            ..,
+            ObjectNamePart::Identifier(schema),
+            ObjectNamePart::Identifier(table),
+        ] = name.0.as_slice()
+        else {
+            return Ok(());
+        };
+        let (schema, table) = (schema.value.to_lowercase(), table.clone());
+
+        let known = self.schemas.entry(table.value.to_lowercase());
+        let has_rival = *known.or_insert_with(|| schema.clone()) != schema;
+        let mut ctes = self.ctes.iter();
+        if has_rival || ctes.any(|cte| cte.relation.name.eq_ignore_ascii_case(&table.value)) {
+            let message = format!(
+                "`{name}` is ambiguous: schemas are ignored, and this query has another `{table}`"
+            );
+            let help = format!("give the tables different names, such as `{schema}_{table}`");
+            return self.expander.reject(name.span(), message, &help);
+        }
+
+        *name = ObjectName::from(vec![table]);
+        Ok(())
     }
 
     fn named_table(&self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Relation {
@@ -255,7 +287,36 @@ impl Resolver<'_, '_> {
     }
 }
 
-pub(super) fn constraint_of(operator: &mut JoinOperator) -> Option<&mut JoinConstraint> {
+/// The planner finds a column ambiguous if several joins merge it. So `merge_common_columns` has to
+/// rewrite them, and needs to know the first table with each column.
+pub(super) fn qualify_repeated_using(from: &mut [TableWithJoins], scope: &Scope) {
+    let merges = |name: &String| scope.common.iter().filter(|it| *it == name).count();
+    if scope.common.iter().all(|name| merges(name) == 1) {
+        return;
+    }
+
+    let joins = from.iter_mut().flat_map(|tables| &mut tables.joins);
+    for name in joins.flat_map(using_names) {
+        let Some(column) = single_ident(name).map(|it| it.value.clone()) else {
+            continue;
+        };
+        let owners = scope
+            .relations
+            .iter()
+            .filter(|it| it.columns.contains(&column));
+        let owners: Vec<&Relation> = owners.collect();
+
+        if let Some(first) = owners
+            .first()
+            .filter(|_| owners.len() == merges(&column) + 1)
+        {
+            name.0
+                .insert(0, ObjectNamePart::Identifier(quoted(&first.name)));
+        }
+    }
+}
+
+pub(in crate::parser) fn constraint_of(operator: &mut JoinOperator) -> Option<&mut JoinConstraint> {
     use JoinOperator::{
         Anti, FullOuter, Inner, Join, Left, LeftAnti, LeftOuter, LeftSemi, Right, RightAnti,
         RightOuter, RightSemi, Semi,

@@ -1,0 +1,60 @@
+//! Detects tables and values that a driver would return with another meaning.
+
+use arrow::array::{Array, AsArray, RecordBatch};
+use arrow::compute::{cast, min};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit};
+use runi_io::dataset::LOAD_COLUMN;
+use std::io;
+
+/// The start of the Julian period, in days since 1970. No SQL database has earlier dates.
+const FIRST_DAY: i64 = -2_440_588;
+const MICROS_PER_DAY: i64 = 86_400_000_000;
+
+/// Fails for a table that a sink has loaded, because its stored labels are unknown here.
+pub(super) fn check_table(schema: &Schema) -> io::Result<()> {
+    let mut names = schema.fields().iter().map(|field| field.name());
+    if names.any(|name| name.eq_ignore_ascii_case(LOAD_COLUMN)) {
+        return Err(io::Error::other(
+            "Runi has loaded this table, and `type=adbc` cannot check its state; read it with the \
+             `type=` of its sink",
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if a column would be misread.
+pub(super) fn check_batch(batch: &RecordBatch) -> io::Result<()> {
+    for (field, values) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+        let name = field.name();
+        if is_money(field) {
+            return Err(io::Error::other(format!(
+                "the driver returns the `money` column `{name}` without its decimal point; read a \
+                 view that casts it to `numeric`, or use `type=postgres`"
+            )));
+        }
+        if has_overflowed(values) {
+            return Err(io::Error::other(format!(
+                "`{name}` has a value that the driver cannot represent, such as `infinity`; read a \
+                 view that replaces it"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_money(field: &Field) -> bool {
+    let ty = field.metadata().get("POSTGRESQL:type");
+    ty.is_some_and(|ty| ty == "money" || ty == "_money")
+}
+
+fn has_overflowed(values: &dyn Array) -> bool {
+    let first = match values.data_type() {
+        DataType::Date32 => FIRST_DAY,
+        DataType::Timestamp(TimeUnit::Microsecond, _) => FIRST_DAY * MICROS_PER_DAY,
+        _ => return false,
+    };
+
+    let numbers = cast(values, &DataType::Int64).ok();
+    let lowest = numbers.and_then(|it| min(it.as_primitive::<Int64Type>()));
+    lowest.is_some_and(|lowest| lowest < first)
+}

@@ -1,0 +1,241 @@
+//! Sends the requests of one source, with its secrets, redirects and retries.
+
+use super::pagination::with_parameter;
+use runi_http::{AttemptError, ClientBuilder, RetryPolicy, retry_after};
+use runi_io::source::SourceSpec;
+use runi_io::{RETRY_HINT, StorageError};
+use runi_model::ir::HttpRequest;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use ureq::Body;
+use ureq::http::header::{LOCATION, RETRY_AFTER};
+use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use url::Url;
+
+const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(7);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
+const MAX_REDIRECTS: usize = 10;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const BODY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// No message has a URL or a body, which can contain secrets.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("the server responded with {0}; {advice}", advice = advice(*.0))]
+    Status(StatusCode),
+    #[error("the server asks to wait {} s before the next request; run again after that", .0.as_secs())]
+    RateLimited(Duration),
+    #[error("the server's redirects do not end, or lead from HTTPS to HTTP; check the address")]
+    Redirect,
+    #[error("{0}; {RETRY_HINT}")]
+    Transport(String),
+    #[error("the response cannot be stored: {0}")]
+    Disk(#[from] io::Error),
+    #[error("the run was interrupted")]
+    Interrupted,
+}
+
+fn advice(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        401 | 403 => "check the secret in `headers=`, and whether it has expired",
+        408 | 429 | 500.. => RETRY_HINT,
+        _ => "check the address, its query and the pagination arguments",
+    }
+}
+
+/// A response without its body.
+pub(super) struct ApiResponse {
+    /// The address after all redirects.
+    pub(super) url: Url,
+    pub(super) headers: HeaderMap,
+}
+
+pub(super) struct ApiClient<'a> {
+    agent: ureq::Agent,
+    /// Only its origin receives the headers and the secret parameters.
+    first_url: Url,
+    headers: HeaderMap,
+    secret_parameters: Vec<(String, String)>,
+    interrupt: &'a AtomicBool,
+}
+
+impl<'a> ApiClient<'a> {
+    /// `secret` resolves a reference.
+    pub(super) fn new(
+        spec: &SourceSpec<'a>,
+        request: &HttpRequest,
+        secret: impl Fn(&str) -> Result<String, StorageError>,
+    ) -> Result<Self, StorageError> {
+        let address = &spec.location.path;
+        let resolved = |value: &str| -> Result<String, StorageError> {
+            let (text, reference) = HttpRequest::split_secret(value);
+            let secret = reference.map(&secret).transpose()?;
+            Ok(format!("{text}{}", secret.unwrap_or_default()))
+        };
+
+        let mut first_url = Url::parse(address)
+            .map_err(|error| spec.bad_input(address, format!("is not a valid URL: {error}")))?;
+        first_url.set_query(Some(request.query.as_str()).filter(|query| !query.is_empty()));
+
+        let mut secret_parameters = Vec::new();
+        for (name, value) in request.parameters() {
+            if HttpRequest::split_secret(value).1.is_some() {
+                secret_parameters.push((name.to_owned(), resolved(value)?));
+            }
+        }
+
+        let mut headers = HeaderMap::new();
+        for (name, value) in &request.headers {
+            let header = HeaderName::try_from(name).ok();
+            let Some((name, value)) = header.zip(HeaderValue::try_from(resolved(value)?).ok())
+            else {
+                let message = format!("cannot be requested: the header `{name}` has a line break");
+                return Err(spec.bad_input(address, message));
+            };
+            headers.append(name, value);
+        }
+
+        let config = ClientBuilder::for_url(address)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .blocking_config()
+            .timeout_recv_response(Some(RESPONSE_TIMEOUT))
+            .timeout_recv_body(Some(BODY_TIMEOUT));
+        Ok(Self {
+            agent: config.build().into(),
+            first_url,
+            headers,
+            secret_parameters,
+            interrupt: spec.interrupt,
+        })
+    }
+
+    pub(super) fn first_url(&self) -> &Url {
+        &self.first_url
+    }
+
+    /// Appends the body of a successful response to `file`.
+    pub(super) fn get(&self, url: &Url, file: &mut File) -> Result<ApiResponse, RequestError> {
+        let start = file.stream_position()?;
+        let mut backoff = RETRY.backoff();
+
+        loop {
+            let (error, retry_after) = match self.attempt(url.clone(), file) {
+                Ok(response) => return Ok(response),
+                Err(AttemptError::Permanent(error)) => return Err(error),
+                Err(AttemptError::Transient { error, retry_after }) => (error, retry_after),
+            };
+            if retry_after > MAX_RETRY_AFTER {
+                return Err(RequestError::RateLimited(retry_after));
+            }
+            let Some(delay) = backoff.next() else {
+                return Err(error);
+            };
+
+            tracing::info!(%error, "retrying in {:?}", delay.max(retry_after));
+            self.sleep(delay.max(retry_after))?;
+            file.set_len(start)?;
+            file.seek(SeekFrom::Start(start))?;
+        }
+    }
+
+    fn attempt(
+        &self,
+        mut url: Url,
+        file: &mut File,
+    ) -> Result<ApiResponse, AttemptError<RequestError>> {
+        for _ in 0..=MAX_REDIRECTS {
+            let (head, body) = self.send(&url)?.into_parts();
+            match head.status.as_u16() {
+                200 | 203 | 204 => {
+                    self.store(body, file)?;
+                    let headers = head.headers;
+                    return Ok(ApiResponse { url, headers });
+                }
+                301..=303 | 307 | 308 => url = redirect(&url, &head.headers)?,
+                code => {
+                    let error = RequestError::Status(head.status);
+                    // GitHub reports its rate limits with 403.
+                    let is_transient =
+                        matches!(code, 408 | 429 | 500..) || head.headers.contains_key(RETRY_AFTER);
+                    let retry_after = retry_after(&head.headers);
+                    return Err(match is_transient {
+                        true => AttemptError::Transient { error, retry_after },
+                        false => error.into(),
+                    });
+                }
+            }
+        }
+        Err(RequestError::Redirect.into())
+    }
+
+    fn send(&self, url: &Url) -> Result<Response<Body>, AttemptError<RequestError>> {
+        self.check_interrupt()?;
+        let is_trusted = url.origin() == self.first_url.origin();
+
+        let mut url = url.clone();
+        for (name, value) in self.secret_parameters.iter().filter(|_| is_trusted) {
+            url = with_parameter(&url, name, value);
+        }
+        let mut request = self.agent.get(url.as_str());
+        for (name, value) in self.headers.iter().filter(|_| is_trusted) {
+            request = request.header(name, value);
+        }
+
+        request.call().map_err(|error| match error {
+            ureq::Error::BadUri(_) | ureq::Error::Http(_) => {
+                RequestError::Transport("the address is not valid".to_owned()).into()
+            }
+            _ if error.to_string().contains("certificate") => {
+                RequestError::Transport(error.to_string()).into()
+            }
+            _ => AttemptError::transient(RequestError::Transport(error.to_string())),
+        })
+    }
+
+    fn store(&self, body: Body, file: &mut File) -> Result<(), AttemptError<RequestError>> {
+        let mut body = body.into_reader();
+        let mut buffer = vec![0; 256 << 10];
+
+        loop {
+            self.check_interrupt()?;
+            let length = body.read(&mut buffer).map_err(|error| {
+                let message = format!("the response is incomplete: {error}");
+                AttemptError::transient(RequestError::Transport(message))
+            })?;
+            if length == 0 {
+                return Ok(());
+            }
+
+            let (received, _) = buffer.split_at(length);
+            file.write_all(received).map_err(RequestError::Disk)?;
+        }
+    }
+
+    fn sleep(&self, duration: Duration) -> Result<(), RequestError> {
+        let end = Instant::now() + duration;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            self.check_interrupt()?;
+            std::thread::sleep(left.min(Duration::from_millis(50)));
+        }
+        Ok(())
+    }
+
+    fn check_interrupt(&self) -> Result<(), RequestError> {
+        if self.interrupt.load(Relaxed) {
+            return Err(RequestError::Interrupted);
+        }
+        Ok(())
+    }
+}
+
+fn redirect(from: &Url, headers: &HeaderMap) -> Result<Url, RequestError> {
+    let target = headers.get(LOCATION).and_then(|it| it.to_str().ok());
+    let target = target.and_then(|target| from.join(target).ok());
+    target
+        .filter(|target| target.scheme() == "https" || target.scheme() == from.scheme())
+        .ok_or(RequestError::Redirect)
+}

@@ -1,0 +1,225 @@
+//! The JSON around the records of a page.
+
+use serde_json::Value;
+
+/// How deep below the top level an envelope is searched.
+const MAX_DEPTH: usize = 4;
+
+/// The names of the values that describe other pages, in lower case and without punctuation.
+const MORE_FLAGS: [&str; 8] = [
+    "exceededtransferlimit",
+    "truncated",
+    "hasmore",
+    "hasnext",
+    "hasnextpage",
+    "more",
+    "moreresults",
+    "istruncated",
+];
+const CURSORS: [&str; 5] = [
+    "continuationtoken",
+    "continue",
+    "cursor",
+    "after",
+    "endcursor",
+];
+const TOTAL_PAGES: [&str; 4] = ["totalpages", "pages", "pagecount", "lastpage"];
+const TOTAL_RECORDS: [&str; 7] = [
+    "total",
+    "count",
+    "totalcount",
+    "totalitems",
+    "totalresults",
+    "totalsize",
+    "totalelements",
+];
+
+pub(super) struct Envelope<'a> {
+    document: &'a Value,
+    root: &'a [String],
+}
+
+/// A scalar outside of the records.
+struct EnvelopeValue<'a> {
+    /// The keys that lead to it.
+    keys: Vec<&'a str>,
+    value: &'a Value,
+}
+
+impl EnvelopeValue<'_> {
+    fn is_named(&self, names: &[&str]) -> bool {
+        let name = self.keys.last().map(|key| normalized(key));
+        name.is_some_and(|name| names.contains(&name.as_str()))
+    }
+
+    fn parent(&self) -> &[&str] {
+        self.keys.split_last().map_or(&[], |(_, parent)| parent)
+    }
+
+    /// As in `"links": [{"rel": "next", "href": "…"}]`.
+    fn has_next_relation(&self) -> bool {
+        let mut links = self.value.as_array().into_iter().flatten();
+        let is_next =
+            |link: &Value| link.get("rel").or(link.get("relation")) == Some(&"next".into());
+        links.any(is_next)
+    }
+
+    /// As in `next`, `nextPageToken`, `@odata.nextLink` and `_links.next.href`.
+    fn is_under_next(&self) -> bool {
+        let is_next = |key: &&str| {
+            let name = normalized(key);
+            let rest = name.trim_start_matches("odata").strip_prefix("next");
+            let endings = [
+                "page", "cursor", "token", "link", "url", "uri", "offset", "marker",
+            ];
+            rest.is_some_and(|rest| rest.is_empty() || endings.iter().any(|it| rest.ends_with(it)))
+        };
+        self.keys.iter().any(is_next)
+    }
+}
+
+fn normalized(key: &str) -> String {
+    let letters = key.chars().filter(char::is_ascii_alphanumeric);
+    letters.map(|letter| letter.to_ascii_lowercase()).collect()
+}
+
+/// The text of a URL or a cursor. `None` for the values with which APIs mark their last page.
+pub(super) fn token(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) if !text.is_empty() => Some(text.clone()),
+        Value::Number(number) if *value != 0 => Some(number.to_string()),
+        _ => None,
+    }
+}
+
+impl<'a> Envelope<'a> {
+    /// `root` has the keys that lead to the records.
+    pub(super) fn new(document: &'a Value, root: &'a [String]) -> Self {
+        Self { document, root }
+    }
+
+    /// A negative index counts from the end of an array. A key may itself contain dots.
+    pub(super) fn get(&self, keys: &[String]) -> Option<&'a Value> {
+        let nested = keys
+            .iter()
+            .try_fold(self.document, |value, key| match value {
+                Value::Array(items) => match key.strip_prefix('-') {
+                    Some(back) => items.get(items.len().checked_sub(back.parse().ok()?)?),
+                    None => items.get(key.parse::<usize>().ok()?),
+                },
+                _ => value.get(key),
+            });
+        nested.or_else(|| self.document.get(keys.join(".")))
+    }
+
+    /// The records. `None` if the root is missing, or lies inside of arrays.
+    pub(super) fn records(&self) -> Option<&'a [Value]> {
+        match self.get(self.root)? {
+            Value::Array(records) => Some(records),
+            Value::Null => Some(&[]),
+            record => Some(std::slice::from_ref(record)),
+        }
+    }
+
+    /// The top-level keys.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'a String> + use<'a> {
+        self.document
+            .as_object()
+            .into_iter()
+            .flat_map(|it| it.keys())
+    }
+
+    /// Whether the response reports a failure, although its status does not.
+    pub(super) fn has_error(&self) -> bool {
+        let is_set = |value: &Value| match value {
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(entries) => !entries.is_empty(),
+            scalar => *scalar == true || token(scalar).is_some(),
+        };
+        let is_failure = |key: &String| match (key.as_str(), self.document.get(key)) {
+            ("error" | "errors", Some(value)) => is_set(value),
+            ("ok" | "success", Some(value)) => *value == false,
+            _ => false,
+        };
+
+        let mut others = self.keys().filter(|key| Some(*key) != self.root.first());
+        !self.root.is_empty()
+            && self.records().is_none_or(<[_]>::is_empty)
+            && others.any(is_failure)
+    }
+
+    /// Whether a flag at the top level or inside of `parent` says that this is the last page. Some
+    /// APIs send a cursor even then.
+    pub(super) fn is_marked_last(&self, parent: &[impl AsRef<str>]) -> bool {
+        let is_beside = |it: &EnvelopeValue<'_>| {
+            let own = it.parent().iter().copied();
+            it.parent().is_empty() || own.eq(parent.iter().map(AsRef::as_ref))
+        };
+
+        let mut flags = self.values();
+        flags.retain(|it| it.is_named(&MORE_FLAGS) && is_beside(it));
+        !flags.is_empty() && flags.iter().all(|flag| *flag.value == false)
+    }
+
+    /// The keys of a value that announces another page. Totals only count in the first page, because
+    /// records may be added while the others are read.
+    pub(super) fn sign_of_next_page(&self, is_first_page: bool) -> Option<String> {
+        let records = self.record_count().map(|count| count as u64);
+        let exceeds = |value: &Value, limit| value.as_u64().zip(limit).is_some_and(|(a, b)| a > b);
+        let values = self.values();
+
+        let is_cursor = |it: &&EnvelopeValue<'_>| {
+            let is_opaque_offset = it.is_named(&["offset"])
+                && it
+                    .value
+                    .as_str()
+                    .is_some_and(|text| text.parse::<u64>().is_err());
+            let is_named = is_opaque_offset || it.is_named(&CURSORS);
+            token(it.value).is_some() && (it.is_under_next() || (is_first_page && is_named))
+        };
+        let has_more = |it: &&EnvelopeValue<'_>| {
+            (it.is_named(&MORE_FLAGS) && *it.value == true)
+                || it.has_next_relation()
+                || (is_first_page && it.is_named(&TOTAL_PAGES) && exceeds(it.value, Some(1)))
+                || (is_first_page && it.is_named(&TOTAL_RECORDS) && exceeds(it.value, records))
+        };
+
+        let cursors = values.iter().filter(is_cursor);
+        let mut signs = cursors.chain(values.iter().filter(has_more));
+        let sign = signs.find(|it| !self.is_marked_last(it.parent()))?;
+        Some(sign.keys.join("."))
+    }
+
+    /// Without a root, an object is one record. But if it has an array of objects, a step probably
+    /// unnests them.
+    fn record_count(&self) -> Option<usize> {
+        match self.document {
+            Value::Object(entries) if self.root.is_empty() => {
+                let arrays = entries.values().filter_map(Value::as_array);
+                let records = arrays.filter(|items| items.first().is_some_and(Value::is_object));
+                records.map(Vec::len).max()
+            }
+            _ => self.records().map(<[_]>::len),
+        }
+    }
+
+    fn values(&self) -> Vec<EnvelopeValue<'a>> {
+        let mut values = Vec::new();
+        let mut pending = vec![(Vec::new(), self.document)];
+        let is_envelope = self.record_count().is_some();
+
+        while let Some((keys, value)) = pending.pop() {
+            match value {
+                _ if keys == self.root && !(keys.is_empty() && is_envelope) => {}
+                Value::Object(entries) if keys.len() < MAX_DEPTH => {
+                    let children = entries.iter().rev();
+                    pending.extend(
+                        children.map(|(key, it)| ([&keys[..], &[key.as_str()]].concat(), it)),
+                    );
+                }
+                _ => values.push(EnvelopeValue { keys, value }),
+            }
+        }
+        values
+    }
+}

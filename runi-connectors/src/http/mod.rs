@@ -1,0 +1,222 @@
+//! Sources that read an HTTP API. All pages are downloaded before the first row is decoded, so a run
+//! sees each response once, and fails before it writes if one is missing.
+
+mod client;
+mod envelope;
+mod pagination;
+
+use crate::SecretResolver;
+use crate::common::connections::InUse;
+use client::{ApiClient, RequestError};
+use pagination::{PageError, Paginator};
+use runi_io::StorageError;
+use runi_io::connector::Connector;
+use runi_io::secret::{SecretOrigins, password};
+use runi_io::source::local::no_input;
+use runi_io::source::{DataFile, OpenSource, ReadAt, ReadOptions, Source, SourceSpec};
+use runi_io::temp::TempDirectory;
+use runi_model::diagnostics::shapes::UNREAD_PAGE;
+use runi_model::ir::{Compression, DataLocation, HttpRequest, StorageFormat};
+use runi_model::lock;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use ureq::http::StatusCode;
+
+/// Larger responses are not searched for a next page.
+const MAX_PARSED_BYTES: u64 = 64 << 20;
+
+struct HttpConnector {
+    root: PathBuf,
+    secrets: SecretResolver,
+    /// The responses of the current run, by the name, the address and the query of their source.
+    downloads: InUse<[String; 3], Download>,
+}
+
+/// The bodies of all pages, in an unnamed file.
+struct Download {
+    file: File,
+    pages: Vec<Range<u64>>,
+    /// Whether the records are the items of a top-level JSON array.
+    is_array: bool,
+    _directory: TempDirectory,
+}
+
+pub(crate) fn connector(root: PathBuf, secrets: SecretResolver) -> Connector {
+    Connector::new("http", DataLocation::is_http_api).with_source(Arc::new(HttpConnector {
+        root,
+        secrets,
+        downloads: InUse::default(),
+    }))
+}
+
+impl fmt::Debug for HttpConnector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpConnector").finish_non_exhaustive()
+    }
+}
+
+impl Source for HttpConnector {
+    fn for_run(&self, _sources: &[&DataLocation]) -> Option<Arc<dyn Source>> {
+        Some(Arc::new(Self {
+            root: self.root.clone(),
+            secrets: Arc::clone(&self.secrets),
+            downloads: InUse::default(),
+        }))
+    }
+
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        let request = spec.location.shape.http.as_ref();
+        let request = request.ok_or_else(|| StorageError::no_connector(spec.location))?;
+
+        let key = [spec.name, &spec.location.path, &request.query].map(str::to_owned);
+        let earlier = lock(&self.downloads).get(&key).and_then(Weak::upgrade);
+        let download = match earlier {
+            Some(download) => download,
+            None => Arc::new(self.download(spec, request)?),
+        };
+        lock(&self.downloads).insert(key, Arc::downgrade(&download));
+
+        let mut location = spec.location.clone();
+        if download.is_array {
+            location.shape.root.get_or_insert_default();
+        }
+        let spec = SourceSpec {
+            location: &location,
+            ..*spec
+        };
+        runi_formats::open_files(&spec, files(&download, &spec), options)
+    }
+}
+
+impl HttpConnector {
+    fn download(
+        &self,
+        spec: &SourceSpec<'_>,
+        request: &HttpRequest,
+    ) -> Result<Download, StorageError> {
+        let address = spec.location.path.as_str();
+        let io_error = |error| StorageError::io("read", address)(error);
+        let page_error = |error: PageError| StorageError::BadShape {
+            code: UNREAD_PAGE.id,
+            source_name: spec.name.to_owned(),
+            file: address.to_owned(),
+            message: error.to_string(),
+        };
+
+        let client = ApiClient::new(spec, request, |reference| self.secret(reference))?;
+        let directory = TempDirectory::create(&self.root)?;
+        let mut file = tempfile::tempfile_in(directory.path()).map_err(io_error)?;
+        let is_json = is_plain_json(spec);
+
+        let root = spec.location.shape.root.as_deref().unwrap_or_default();
+        let mut paginator = Paginator::new(&request.pagination, root, client.first_url().clone());
+        let mut pages: Vec<Range<u64>> = Vec::new();
+        let mut next = Some(client.first_url().clone());
+
+        while let Some(url) = next {
+            let start = file.stream_position().map_err(io_error)?;
+            let response = match client.get(&url, &mut file) {
+                Ok(response) => response,
+                Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
+                Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
+                    return Err(no_input(spec));
+                }
+                Err(RequestError::Status(StatusCode::NOT_FOUND)) if paginator.may_be_past_end() => {
+                    break;
+                }
+                Err(error) => {
+                    let message = format!("page {}: {error}", pages.len() + 1);
+                    return Err(io_error(io::Error::other(message)));
+                }
+            };
+            let range = start..file.stream_position().map_err(io_error)?;
+
+            let body = read_body(&file, &range).map_err(io_error)?;
+            next = paginator
+                .advance(&response, body.as_deref(), is_json)
+                .map_err(page_error)?;
+            pages.push(range);
+            file.write_all(b"\n").map_err(io_error)?;
+        }
+
+        Ok(Download {
+            file,
+            pages,
+            is_array: paginator.has_arrays(),
+            _directory: directory,
+        })
+    }
+
+    fn secret(&self, reference: &str) -> Result<String, StorageError> {
+        let origin = (self.secrets)(reference).map(|origin| (reference.to_owned(), origin));
+        let value = password(reference, &SecretOrigins::from_iter(origin), &self.root)?;
+        Ok(String::from_utf8_lossy(&value).trim().to_owned())
+    }
+}
+
+fn is_plain_json(spec: &SourceSpec<'_>) -> bool {
+    matches!(spec.location.format, StorageFormat::Json { .. })
+        && spec.compression().resolve(&spec.location.path) == Compression::None
+        && spec.location.shape.encoding.is_none()
+}
+
+/// `None` if the body is too large.
+fn read_body(mut file: &File, range: &Range<u64>) -> io::Result<Option<Vec<u8>>> {
+    if range.end - range.start > MAX_PARSED_BYTES {
+        return Ok(None);
+    }
+
+    let mut body = Vec::new();
+    file.seek(io::SeekFrom::Start(range.start))?;
+    io::Read::read_to_end(&mut file, &mut body)?;
+    Ok(Some(body))
+}
+
+/// JSON pages form one file, so that a key which one page lacks is no drift. In other formats, each
+/// page has its own header.
+fn files(download: &Arc<Download>, spec: &SourceSpec<'_>) -> Vec<DataFile> {
+    let address = &spec.location.path;
+    let file = |name: &str, range: Range<u64>| {
+        let size = range.end - range.start;
+        let download = Arc::clone(download);
+        let mut file = DataFile::fixed(name, size, PageContent { download, range });
+        file.compression = spec.compression().resolve(address);
+        file
+    };
+
+    match download.pages.as_slice() {
+        [.., last] if is_plain_json(spec) => vec![file(address, 0..last.end)],
+        [only] => vec![file(address, only.clone())],
+        pages => (1..)
+            .zip(pages)
+            .filter(|(number, range)| *number == 1 || !range.is_empty())
+            .map(|(number, range)| file(&format!("{address}#{number}"), range.clone()))
+            .collect(),
+    }
+}
+
+struct PageContent {
+    download: Arc<Download>,
+    range: Range<u64>,
+}
+
+impl ReadAt for PageContent {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let start = self.range.start.saturating_add(offset);
+        let length = self
+            .range
+            .end
+            .saturating_sub(start)
+            .min(buffer.len() as u64);
+        let (buffer, _) = buffer.split_at_mut(length as usize);
+        self.download.file.read_at(buffer, start)
+    }
+}

@@ -1,0 +1,214 @@
+"""`since=last` replicates the updates and deletes that delta-rs makes in a table."""
+
+import random
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable, write_deltalake
+
+from support.databases import contract, scenario
+from support.workspace import Workspace, delta
+
+pytestmark = pytest.mark.fast
+
+FIELDS = "id int64 @required; part int64; v string"
+SCHEMA = pyarrow.schema([("id", "int64"), ("part", "int64"), ("v", "string")])
+FEED = {"delta.enableChangeDataFeed": "true"}
+
+
+class Replica(Workspace):
+    def __init__(
+        self, runi, root, source=", deleted=gone", sink='mode=merge, delete="gone"'
+    ):
+        change = FIELDS + "; gone boolean" * ("gone" in source)
+        contracts = contract("Change", change, "@key(id)") + contract(
+            "Row", FIELDS, "@key(id)"
+        )
+        copy = scenario(
+            "Copy",
+            f'type=delta, path="t", contract=Change, since=last{source}',
+            f'  @sink(type=delta, path="copy", contract=Row, {sink})\n',
+        )
+        files = {
+            "Runi.toml": '[workspace]\nname = "replica"\n',
+            "contracts/all.contract": contracts,
+            "features/f.dsl": f"Feature: F\n{copy}",
+        }
+        super().__init__(runi, root, files)
+
+    def put(self, ids, **options):
+        write_deltalake(self.root / "t", rows(ids, "new"), **options)
+
+    def table(self):
+        return DeltaTable(self.root / "t")
+
+    def rows(self, name):
+        return sorted(delta(self.root / name).to_pylist(), key=lambda row: row["id"])
+
+    def assert_catches_up(self):
+        self.run("run")
+        assert self.rows("copy") == self.rows("t")
+
+    def assert_fails(self, part):
+        before = self.rows("copy")
+        output = " ".join(self.run("run", exit=1).replace("│", " ").split())
+        assert part in output, output
+        assert self.rows("copy") == before
+
+
+def rows(ids, v):
+    return pyarrow.Table.from_pylist(
+        [{"id": id, "part": id % 3, "v": v} for id in ids], SCHEMA
+    )
+
+
+def change_at_random(replica, rng):
+    table, ids = replica.table(), rng.sample(range(20), 4)
+    listed = f"id in ({', '.join(map(str, ids))})"
+    # Few values, so that rows often return to an earlier version.
+    v = rng.choice("ab")
+
+    match rng.randrange(8):
+        case 0:
+            present = {row["id"] for row in replica.rows("t")}
+            replica.put(set(ids) - present, mode="append")
+        case 1:
+            table.update(new_values={"v": v}, predicate=listed)
+        case 2:
+            table.update(new_values={"part": rng.randrange(3)}, predicate=listed)
+        case 3:
+            table.delete(listed)
+        case 4:
+            table.delete(f"part = {rng.randrange(3)}")
+        case 5:
+            merge = table.merge(rows(ids, v), "s.id = t.id", "s", "t")
+            merge.when_matched_update_all().when_not_matched_insert_all().execute()
+        case 6:
+            table.optimize.compact()
+        case 7:
+            replica.put(rng.sample(range(20), 10), mode="overwrite")
+
+
+@pytest.mark.parametrize("partition", [None, "part"])
+def test_a_replica_equals_its_source_after_random_changes(
+    runi, tmp_path, seed, partition
+):
+    rng = random.Random(f"{seed} {partition}")
+    replica = Replica(runi, tmp_path)
+    replica.put(range(10), configuration=FEED, partition_by=partition)
+
+    for _ in range(10):
+        replica.assert_catches_up()
+        for _ in range(rng.randint(1, 4)):
+            change_at_random(replica, rng)
+    replica.assert_catches_up()
+
+
+def test_a_delete_is_never_ignored(runi, tmp_path):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 1")
+    replica.assert_catches_up()
+
+    replica.table().delete("id = 2")
+
+    replica.assert_fails("deleted=gone")
+
+
+@pytest.mark.parametrize(
+    ("properties", "sink"), [({}, "mode=merge"), (FEED, "mode=append")]
+)
+def test_an_update_needs_the_feed_and_a_merge(runi, tmp_path, properties, sink):
+    replica = Replica(runi, tmp_path, "", sink)
+    replica.put(range(3), configuration=properties)
+    replica.run("run")
+
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 1")
+
+    replica.assert_fails("--full-refresh")
+
+
+def test_vacuumed_changes_fail(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().delete("id = 1")
+
+    for file in (tmp_path / "t/_change_data").iterdir():
+        file.unlink()
+
+    replica.assert_fails("--full-refresh")
+
+
+@pytest.mark.parametrize("removed", ["new", "newer"])
+def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    write_deltalake(tmp_path / "t", rows([1], "newer"), mode="append")
+    replica.run("run")
+
+    replica.table().update(
+        new_values={"part": 9}, predicate=f"id = 1 and v = '{removed}'"
+    )
+    replica.assert_fails("several rows")
+
+    replica.table().delete(f"id = 1 and v = '{removed}'")
+    replica.assert_catches_up()
+
+
+def test_a_delete_is_never_quarantined(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    contracts = replica.read("contracts/all.contract")
+    strict = lambda text: text.replace("v string", "v string @required", 1)
+    replica.write("contracts/all.contract", strict(contracts))
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().update({"v": "null"}, predicate="id = 1")
+    replica.run("run")
+
+    replica.table().delete("id = 1")
+    replica.assert_fails("contract of the sink")
+
+    replica.write("contracts/all.contract", contracts)
+    replica.assert_catches_up()
+
+
+@pytest.mark.parametrize("reader", ["since=last, deleted=gone", "version=0"])
+def test_earlier_rows_keep_their_labels(workspace, reader):
+    plain = "id int64 @required; v string"
+    labeled = f"{plain} @pii(email) @access(hr)"
+
+    def define(fields, step, *readers):
+        change = fields + "; gone boolean" * ("gone" in reader)
+        contracts = [contract("Input", labeled, "@key(id)")]
+        for name, own in [("Stored", fields), ("Change", change)]:
+            contracts.append(contract(name, own, "@key(id)"))
+        workspace.write(
+            "contracts/all.contract",
+            "".join(contracts) + contract("Id", "id int64 @required", "@key(id)"),
+        )
+
+        sink = '  @sink(type=delta, path="t", contract=Stored)\n'
+        load = scenario("Load", 'type=csv, path="in.csv", contract=Input', step + sink)
+        workspace.write("features/f.dsl", "Feature: F\n" + load + "".join(readers))
+
+    delete = ', delete="gone"' * ("gone" in reader)
+    sink = f'  @sink(type=delta, path="copy", contract=Id, mode=merge{delete})\n'
+    copy = scenario("Copy", f'type=delta, path="t", contract=Change, {reader}', sink)
+
+    workspace.write("in.csv", "id,v\n1,ann@example.com\n")
+    define(labeled, "")
+    workspace.run("run")
+    DeltaTable(workspace.root / "t").alter.set_table_properties(FEED)
+    if "gone" in reader:
+        define(labeled, "", copy)
+        workspace.run("run", "copy")
+
+    workspace.write("in.csv", "id,v\n2,bob@example.com\n")
+    define(plain, "  @do select id, 'none' as v from rows\n", copy)
+    workspace.run("run", "load")
+
+    output = " ".join(workspace.run("run", "copy", exit=1).split())
+    assert "privacy labels" in output or "sensitive columns" in output, output

@@ -1,0 +1,336 @@
+"""Sources that read paginated HTTP APIs."""
+
+import json
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, urlsplit
+
+import pytest
+
+from support.workspace import Workspace, delta
+
+pytestmark = pytest.mark.fast
+
+RECORDS = [{"id": id} for id in range(1, 8)]
+PAGE_SIZE = 3
+TOKEN = "hunter2"
+
+
+class Api(ThreadingHTTPServer):
+    """`respond(query)` returns a body, or a status, headers and a body."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}/items"
+        self.requests = []
+        threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+
+
+class Handler(BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+    def do_GET(self):
+        query = dict(parse_qsl(urlsplit(self.path).query))
+        self.server.requests.append((query, self.headers))
+        response = self.server.respond(query)
+        status, headers, body = (
+            response if isinstance(response, tuple) else (200, {}, response)
+        )
+        body = body.encode() if isinstance(body, str) else json.dumps(body).encode()
+
+        self.send_response(status)
+        for name, value in ({"Content-Length": len(body)} | headers).items():
+            self.send_header(name, str(value))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_HEAD = do_GET
+
+
+class Client(Workspace):
+    def define(self, url, arguments, type="json"):
+        source = (
+            f'@source(type={type}, path="{url}", contract=Item{arguments}) as items'
+        )
+        sink = '@sink(type=json, path="out.jsonl")'
+        self.write(
+            "features/f.dsl", f"Feature: F\n\nScenario: S\n  {source}\n  {sink}\n"
+        )
+
+    def records(self):
+        self.run("run")
+        return list(map(json.loads, self.read("out.jsonl").splitlines()))
+
+    def fails(self, *parts):
+        output = " ".join(self.run("run", exit=None).replace("│", " ").split())
+        assert self.process.returncode in (1, 4), output
+        assert all(part in output for part in parts) and TOKEN not in output, output
+        assert not (self.root / "out.jsonl").exists()
+
+
+@pytest.fixture
+def api():
+    with Api() as server:
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def client(runi, tmp_path):
+    files = {
+        "Runi.toml": '[workspace]\nname = "api"\n[env.dev.secrets]\n"secret://crm/token" = { env = "TOKEN" }\n',
+        "contracts/item.contract": "Contract: Item\n  id  int64  @required\n",
+    }
+    return Client(runi, tmp_path, files, {"TOKEN": TOKEN})
+
+
+def page(start):
+    """The records from an offset, and the offset of the next page."""
+    end = int(start) + PAGE_SIZE
+    return RECORDS[int(start) : end], end if end < len(RECORDS) else None
+
+
+def by_link(query):
+    records, next = page(query.get("at", 0))
+    links = f'</items?at=0>; rel="first", </items?at={next}>; rel="next"'
+    return 200, {"Link": links} if next else {}, records
+
+
+def by_url(query):
+    records, next = page(query.get("at", 0))
+    return {"data": records, "paging": {"next": next and f"/items?at={next}"}}
+
+
+def by_cursor(query):
+    records, next = page(query.get("after", "a+/=0")[4:])
+    return {"data": records, "next_cursor": f"a+/={next}", "has_more": bool(next)}
+
+
+def by_number(query):
+    records, _ = page(int(query.get("page", 0)) * PAGE_SIZE)
+    return {"data": records, "total_pages": 3}
+
+
+def by_offset(query):
+    return {"data": page(query.get("skip", 0))[0], "total": len(RECORDS)}
+
+
+def by_last_id(query):
+    records, next = page(query.get("after", 0))
+    return {"data": records, "has_more": bool(next)}
+
+
+def by_odata_link(query):
+    body = by_url(query)
+    return {"data": body["data"], "@odata.nextLink": body["paging"]["next"]}
+
+
+def by_number_until_404(query):
+    body = by_number(query)
+    return body if body["data"] else (404, {}, "")
+
+
+PAGINATIONS = {
+    by_last_id: ', root=data, next="data.-1.id", cursor=after',
+    by_odata_link: ', root=data, next="@odata.nextLink"',
+    by_number_until_404: ", root=data, page=page",
+    by_link: "",
+    by_url: ', root=data, next="paging.next"',
+    by_cursor: ", root=data, next=next_cursor, cursor=after",
+    by_number: ", root=data, page=page",
+    by_offset: ", root=data, offset=skip",
+}
+
+
+@pytest.mark.parametrize("respond", PAGINATIONS)
+def test_all_pages_are_read(api, client, respond):
+    api.respond = respond
+    client.define(f"{api.url}?page=0&skip=0", PAGINATIONS[respond])
+
+    assert client.records() == RECORDS
+    assert api.requests[0][0] == {"page": "0", "skip": "0"}
+
+
+@pytest.mark.parametrize("respond", [by_url, by_cursor, by_number, by_offset])
+def test_an_unread_page_fails_unless_it_is_unwanted(api, client, respond):
+    api.respond = respond
+
+    client.define(api.url, ", root=data")
+    client.fails("E2106", "has another page")
+
+    client.define(api.url, ", root=data, next=none")
+    assert client.records() == RECORDS[:PAGE_SIZE]
+
+
+def test_a_plain_file_with_a_next_link_fails(api, client):
+    api.respond = by_link
+    client.define(api.url, "")
+
+    client.fails("next=link")
+
+
+def test_csv_pages_each_have_a_header(api, client):
+    def respond(query):
+        status, headers, records = by_link(query)
+        return status, headers, "id\n" + "\n".join(str(it["id"]) for it in records)
+
+    api.respond = respond
+    client.define(api.url, ", next=link", "csv")
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("respond", PAGINATIONS)
+def test_pages_that_loop_fail(api, client, respond):
+    api.respond = lambda query: respond({})
+    client.define(f"{api.url}?page=0&skip=0", PAGINATIONS[respond])
+
+    client.fails("E2106", "does not end")
+
+
+def test_secrets_are_sent_with_each_page_and_stored_nowhere(api, client):
+    api.respond = by_link
+    headers = ', headers="Accept: text/x | Authorization: Bearer secret://crm/token"'
+    client.define(f"{api.url}?api_key=secret://crm/token", headers)
+
+    assert client.records() == RECORDS
+    assert [
+        (query["api_key"], sent["Authorization"], sent["Accept"])
+        for query, sent in api.requests
+    ] == [(TOKEN, f"Bearer {TOKEN}", "text/x")] * 3
+    files = [it for it in client.root.rglob("*") if it.is_file()]
+    assert not [it for it in files if TOKEN.encode() in it.read_bytes()]
+
+
+def test_another_server_gets_no_secret(api, client):
+    client.define(
+        f"{api.url}?key=secret://crm/token", ', headers="X-Api-Key: secret://crm/token"'
+    )
+
+    with Api() as other:
+        other.respond = lambda query: RECORDS
+        api.respond = lambda query: (200, {"Link": f'<{other.url}>; rel="next"'}, [])
+        client.fails("E2106", "same server")
+        assert not other.requests
+
+        api.respond = lambda query: (302, {"Location": other.url}, "")
+        assert client.records() == RECORDS
+        assert TOKEN not in str([(query, dict(sent)) for query, sent in other.requests])
+        other.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("url", "arguments"),
+    [
+        ("https://example.com/items?api_key=abc", ""),
+        ("https://example.com/items?refresh_token=abc", ""),
+        ("https://example.com/items", ', headers="Authorization: Bearer abc"'),
+        ("http://example.com/items", ', headers="Authorization: secret://crm/token"'),
+    ],
+)
+def test_exposed_credentials_are_rejected(client, url, arguments):
+    client.define(url, arguments)
+
+    assert "secret" in client.run("check", exit=1)
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        (429, {"Retry-After": 1}, ""),
+        (503, {}, ""),
+        (200, {"Content-Length": 99}, '[{"id":4}'),
+    ],
+    ids=["throttled", "unavailable", "truncated"],
+)
+def test_a_page_is_retried(api, client, failure):
+    times = []
+
+    def respond(query):
+        times.append(time.monotonic())
+        return failure if len(times) == 2 else by_link(query)
+
+    api.respond = respond
+    client.define(api.url, ", next=link")
+
+    assert client.records() == RECORDS
+    assert times[2] - times[1] >= failure[1].get("Retry-After", 0)
+
+
+@pytest.mark.parametrize(
+    ("failure", "message"),
+    [
+        ((401, {}, f"{TOKEN} has expired"), "401"),
+        ((429, {"Retry-After": 86400}, ""), "wait 86400 s"),
+        ({"error": "quota"}, "reports an error"),
+        ({"message": "slow down"}, "reports an error"),
+        ("<html>", "no JSON document"),
+    ],
+)
+def test_a_failure_of_a_later_page_writes_nothing(api, client, failure, message):
+    api.respond = lambda query: failure if "at" in query else by_url(query)
+    client.define(f"{api.url}?key=secret://crm/token", PAGINATIONS[by_url])
+
+    client.fails(message)
+
+
+def test_the_first_page_number_must_be_stated(client):
+    client.define("https://example.com/items", ", page=page")
+
+    assert "`page=0` or `page=1`" in client.run("check", exit=1)
+
+
+def test_an_unrelated_flag_does_not_end_the_pages(api, client):
+    api.respond = lambda query: by_url(query) | {"facets": {"more": False}}
+
+    client.define(api.url, ", root=data")
+    client.fails("paging.next")
+
+    client.define(api.url, ", root=data, next=paging")
+    client.fails("no string or 64-bit integer at `paging`")
+
+    client.define(api.url, PAGINATIONS[by_url])
+    assert client.records() == RECORDS
+
+
+def test_an_envelope_that_is_read_as_one_record_is_checked(api, client):
+    api.respond = lambda query: by_url(query) | {"id": 1}
+    client.define(f"{api.url}?state=open", "")
+
+    client.fails("has another page")
+
+
+def test_each_interval_requests_its_own_records(api, client):
+    api.respond = lambda query: [{"id": int(query["from"][-2:])}]
+    source = f'@source(type=json, path="{api.url}?from=${{start}}&to=${{end}}", contract=Item)'
+    sink = '@sink(type=delta, path="out", mode=append)'
+    client.write(
+        "features/f.dsl",
+        f"Feature: F\n\nScenario: S\n  @interval(day)\n  {source}\n  {sink}\n",
+    )
+
+    for force in ([], ["--force"]):
+        client.run("run", "s", "--start", "2026-01-05", "--end", "2026-01-06", *force)
+
+    assert sorted(delta(client.root / "out")["id"].to_pylist()) == [5, 6]
+    assert {"from": "2026-01-05", "to": "2026-01-06"} in [
+        query for query, _ in api.requests
+    ]
+
+
+@pytest.mark.parametrize(
+    ("headers", "body"),
+    [
+        ({}, {"offset": "itr1/rec2"}),
+        ({}, {"link": [{"relation": "next", "url": "/items?at=3"}]}),
+        ({}, {"truncated": True}),
+        ({"Content-Range": "0-6/9"}, {}),
+    ],
+)
+def test_other_signs_of_an_unread_page(api, client, headers, body):
+    api.respond = lambda query: (200, headers, body | {"data": RECORDS})
+    client.define(api.url, ", root=data")
+
+    client.fails("has another page")
