@@ -5,4 +5,5 @@
 mod conformance;
 mod sink;
 mod source;
+#[cfg(feature = "kafka")]
 mod support_matrix;
