@@ -291,7 +291,8 @@ fn divide(left: &ArrayRef, right: &ArrayRef) -> SqlResult<ArrayRef> {
     };
 
     let ty = numeric::div(&left.slice(0, 0), &right.slice(0, 0))?.data_type().clone();
-    let (dividend, divisor) = (cast(left, &DataType::Decimal256(76, left_scale + 1))?, cast(right, &DataType::Decimal256(76, *right_scale))?);
+    let dividend = cast(left, &DataType::Decimal256(76, left_scale + 1))?;
+    let divisor = cast(right, &DataType::Decimal256(76, *right_scale))?;
     let quotient = numeric::div(&dividend, &divisor)?;
     let rounded = cast(&quotient, &ty)?;
     if rounded.null_count() > quotient.null_count() {
