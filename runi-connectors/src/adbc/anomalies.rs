@@ -4,11 +4,35 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::{cast, min};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit};
 use runi_io::dataset::LOAD_COLUMN;
+use runi_model::sql::quote_name;
 use std::io;
 
 /// The start of the Julian period, in days since 1970. No SQL database has earlier dates.
 const FIRST_DAY: i64 = -2_440_588;
 const MICROS_PER_DAY: i64 = 86_400_000_000;
+/// The field metadata in which PostgreSQL's driver names the type of a column.
+const POSTGRES_TYPE: &str = "POSTGRESQL:type";
+/// The column of [`dimension_probe`].
+const FLATTENED: &str = "runi_flattened";
+
+/// A select item that names the first of `columns` with a multidimensional array in each row.
+/// PostgreSQL's driver would return such an array as a flat list. `None` if no column can have one.
+pub(super) fn dimension_probe<'f>(columns: impl Iterator<Item = &'f Field>) -> Option<String> {
+    let is_array = |column: &&Field| {
+        matches!(column.data_type(), DataType::List(_))
+            && column.metadata().contains_key(POSTGRES_TYPE)
+    };
+    let branch = |column: &Field| {
+        let (name, text) = (
+            quote_name(column.name()),
+            column.name().replace(['\'', '\\'], "?"),
+        );
+        format!("when array_ndims({name}) > 1 then '{text}'")
+    };
+
+    let branches: Vec<String> = columns.filter(is_array).map(branch).collect();
+    (!branches.is_empty()).then(|| format!("case {} end as {FLATTENED}", branches.join(" ")))
+}
 
 /// Fails for a table that a sink has loaded, because its stored labels are unknown here.
 pub(super) fn check_table(schema: &Schema) -> io::Result<()> {
@@ -32,6 +56,15 @@ pub(super) fn check_batch(batch: &RecordBatch) -> io::Result<()> {
                  view that casts it to `numeric`, or use `type=postgres`"
             )));
         }
+        if name == FLATTENED
+            && let Some(names) = values.as_string_opt::<i32>()
+            && let Some(name) = names.iter().flatten().next()
+        {
+            return Err(io::Error::other(format!(
+                "`{name}` has a multidimensional array, which the driver would flatten; read a view \
+                 that converts it with `to_jsonb`, or use `type=postgres`"
+            )));
+        }
         if has_overflowed(values) {
             return Err(io::Error::other(format!(
                 "`{name}` has a value that the driver cannot represent, such as `infinity`; read a \
@@ -43,7 +76,7 @@ pub(super) fn check_batch(batch: &RecordBatch) -> io::Result<()> {
 }
 
 fn is_money(field: &Field) -> bool {
-    let ty = field.metadata().get("POSTGRESQL:type");
+    let ty = field.metadata().get(POSTGRES_TYPE);
     ty.is_some_and(|ty| ty == "money" || ty == "_money")
 }
 

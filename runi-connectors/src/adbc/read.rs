@@ -48,6 +48,8 @@ struct TableQuery {
     columns: Vec<String>,
     /// The conditions for the rows that the run is about.
     scope: Vec<String>,
+    /// See [`anomalies::dimension_probe`].
+    probe: Option<String>,
     /// What else the query leaves out.
     narrowing: Option<Narrowing>,
 }
@@ -205,6 +207,7 @@ impl TableQuery {
         Ok(Self {
             columns: columns.iter().map(|(_, it)| it.name().clone()).collect(),
             scope: spec.pruning_predicates().filter_map(translate).collect(),
+            probe: anomalies::dimension_probe(columns.iter().map(|(_, it)| it.as_ref())),
             narrowing,
         })
     }
@@ -234,6 +237,7 @@ impl TableQuery {
 
         let columns = self.columns.iter().filter(|it| !self.is_omitted(it));
         let mut selected: Vec<String> = columns.map(|column| quote_name(column)).collect();
+        selected.extend(self.probe.clone());
         if read.is_some() || selected.is_empty() {
             selected.push(format!(
                 "case when {violation} then 1 end as runi_violation"

@@ -164,6 +164,7 @@ def test_a_token_in_the_url_is_rejected(warehouse):
     ("value", "type", "message"),
     [
         ("12.34::money", "decimal(12, 2)", "`money`"),
+        ("array[[1, 2], [3, 4]]", "list<int32>", "`v` has a multidimensional array"),
         ("'infinity'::date", "date", "`infinity`"),
         ("'infinity'::timestamptz", "timestamp(UTC)", "`infinity`"),
         ("1, 2 as _runi_load, 3", "int64", "Runi has loaded this table"),
