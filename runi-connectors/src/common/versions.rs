@@ -1,7 +1,7 @@
 //! Row history as a type 2 slowly changing dimension: each version is valid until the next begins.
 
 use runi_io::rows::DELETED;
-use runi_model::ir::{METADATA, VALID_FROM, VALID_TO};
+use runi_model::ir::{MetadataColumn, VALID_FROM, VALID_TO};
 use runi_model::sql::quote_name;
 
 /// Builds the query that computes all row versions from the tables `old` and `new`. `columns` are
@@ -24,7 +24,7 @@ pub(crate) fn versions_query(
     let is_value = |name: &&&str| {
         !key.iter().any(|key| key == **name)
             && ![VALID_FROM, VALID_TO].contains(*name)
-            && !METADATA.contains(*name)
+            && !MetadataColumn::is_reserved(name)
     };
     let values: Vec<&&str> = columns.iter().filter(is_value).collect();
 

@@ -2,7 +2,7 @@
 
 use super::cache::TableCache;
 use super::compact::Compaction;
-use super::log::{io_error, load, message};
+use super::log::{io_error, message};
 use super::maintenance::ExistingTable;
 use super::old_files::list;
 use super::step::TableStep;
@@ -80,7 +80,7 @@ impl Source for DeltaConnector {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        super::read::open(&self.stores, spec, options)
+        super::read::open(&self.stores, &self.cache, spec, options)
     }
 
     fn status(
@@ -88,11 +88,11 @@ impl Source for DeltaConnector {
         spec: &SourceSpec<'_>,
         _: Option<CursorColumn<'_>>,
     ) -> Result<SourceStatus, StorageError> {
-        super::read::status(&self.stores, spec)
+        super::read::status(&self.stores, &self.cache, spec)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
-        super::read::list_files(&self.stores, spec)
+        super::read::list_files(&self.stores, &self.cache, spec)
     }
 
     fn version(&self, spec: &SourceSpec<'_>) -> Result<Option<String>, StorageError> {
@@ -100,18 +100,13 @@ impl Source for DeltaConnector {
             root: spec.root,
             location: spec.location,
         };
-        let path = table_path(spec.root, spec.location);
-        if spec.location.scheme().is_none() && !is_directory(&path)? {
-            return Ok(None);
-        }
-
-        let failed = |error: DeltaTableError| read_error(&target, &path, &error);
-        let Some(table) = block_on(ACCESS, load(&self.stores, &path))?.map_err(failed)? else {
+        let Some(path) = existing_path(&target)? else {
             return Ok(None);
         };
-        let state = table.snapshot().map_err(failed)?;
-        let version = format!("{} {}", state.metadata().id(), state.version());
-        Ok(Some(version))
+
+        let found = block_on(ACCESS, self.cache.load(&self.stores, &path))?;
+        let found = found.map_err(|error| read_error(&target, &path, &error))?;
+        Ok(found.map(|table| format!("{} {}", table.config().metadata().id(), table.version())))
     }
 }
 

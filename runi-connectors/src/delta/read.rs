@@ -1,6 +1,7 @@
 //! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all
 //! Parquet files.
 
+use super::cache::TableCache;
 use super::change_feed::{ChangedFile, ChangedRows, changed_files, net_changes};
 use super::deletion_vector::{ReadError, read_vector};
 use super::error::{HistoryGap, UnavailableVersion};
@@ -161,8 +162,9 @@ struct LogSelection {
 ///
 /// # Errors
 /// Fails if the table is missing or damaged, or if the contract does not allow its drift.
-pub(crate) fn open(
+pub(super) fn open(
     stores: &ObjectStores,
+    cache: &TableCache,
     spec: &SourceSpec<'_>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
@@ -172,7 +174,7 @@ pub(crate) fn open(
         mut log,
     } = match spec.snapshot {
         Some(snapshot) => table_of_snapshot(spec, snapshot)?,
-        None => table(stores, spec)?,
+        None => table(stores, cache, spec)?,
     };
     let is_unchanged = log.files.is_empty() && log.changes.is_empty();
     if let Some(contract) = spec.contract
@@ -358,13 +360,14 @@ fn decode_schema(text: &str) -> Result<SchemaRef, StorageError> {
 ///
 /// # Errors
 /// As [`open`], except for drift.
-pub(crate) fn status(
+pub(super) fn status(
     stores: &ObjectStores,
+    cache: &TableCache,
     spec: &SourceSpec<'_>,
 ) -> Result<SourceStatus, StorageError> {
     let identity = SourceIdentity {
         server: None,
-        table: table(stores, spec)?.log.id,
+        table: table(stores, cache, spec)?.log.id,
     };
     Ok(SourceStatus {
         identity: Some(identity),
@@ -377,15 +380,16 @@ pub(crate) fn status(
 ///
 /// # Errors
 /// As [`open`], except for drift.
-pub(crate) fn list_files(
+pub(super) fn list_files(
     stores: &ObjectStores,
+    cache: &TableCache,
     spec: &SourceSpec<'_>,
 ) -> Result<Option<Vec<DataFile>>, StorageError> {
     let DeltaSourceTable {
         display_name,
         root,
         log,
-    } = table(stores, spec)?;
+    } = table(stores, cache, spec)?;
     if log.mapping.mode != MappingMode::None || !log.changes.is_empty() {
         return Ok(None);
     }
@@ -410,12 +414,19 @@ pub(crate) fn list_files(
 }
 
 /// Finds the table, and reads its log.
-fn table(stores: &ObjectStores, spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
+fn table(
+    stores: &ObjectStores,
+    cache: &TableCache,
+    spec: &SourceSpec<'_>,
+) -> Result<DeltaSourceTable, StorageError> {
     let root = table_root(spec)?;
     let display_name = display_path(spec.root, &root);
     let bad = |message: String| spec.bad_input(&display_name, message);
 
-    let log = match block_on("cannot access a Delta table", read_log(stores, &root, spec))? {
+    let log = match block_on(
+        "cannot access a Delta table",
+        read_log(stores, cache, &root, spec),
+    )? {
         Ok(Some(log)) => log,
         Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
         Ok(None) => {
@@ -747,14 +758,33 @@ fn parse_entry(entry: &[u8], version: u64) -> Result<Vec<Action>, DeltaTableErro
     })
 }
 
+/// The newest version of a table. A run has usually loaded it already, to read its state.
+async fn load_newest(
+    stores: &ObjectStores,
+    cache: &TableCache,
+    root: &Path,
+    spec: &SourceSpec<'_>,
+) -> Result<Option<DeltaTable>, DeltaTableError> {
+    // The cache does not notice that earlier versions have expired.
+    if spec.read_before.is_some() || spec.location.shape.as_of.is_some() {
+        return super::log::load(stores, root).await;
+    }
+
+    match cache.load(stores, root).await? {
+        Some(found) => Ok(Some(found.table().await?.clone())),
+        None => Ok(None),
+    }
+}
+
 /// Reads the log of a table, and returns `None` if there is none. After a checkpoint, the log only has
 /// the later changes.
 async fn read_log(
     stores: &ObjectStores,
+    cache: &TableCache,
     root: &Path,
     spec: &SourceSpec<'_>,
 ) -> Result<Option<DeltaLogSnapshot>, DeltaTableError> {
-    let Some(table) = super::log::load(stores, root).await? else {
+    let Some(table) = load_newest(stores, cache, root, spec).await? else {
         return Ok(None);
     };
     let table = match spec.location.shape.as_of {
