@@ -1,7 +1,7 @@
 """Compares reads of other systems' tables with their Python clients: a full and a selective scan of a Delta table with `deltalake`, and a
 PostgreSQL table through its ADBC driver.
 
-Each tool starts a new process, and writes the rows to an Arrow file. Runi also validates them. The Python times leave out the start of the interpreter
+Each tool starts a new process, and writes the rows to an LZ4-compressed Arrow file. In `validated` and `adbc`, Runi also checks value rules. The Python times leave out the start of the interpreter
 and its imports. It uses the empty database at `--url`, whose password is in `PGPASSWORD`, or else starts a server with Debian's `pg_virtualenv`.
 """
 
@@ -29,16 +29,28 @@ CONTRACT = """Contract: Sale
   shop    string   @length(max=20)
   amount  int64    @range(min=0)
   paid    boolean
+
+Contract: Row
+  id      int64
+  day     date
+  shop    string
+  amount  int64
+  paid    boolean
 """
 
 FEATURE = """Feature: Read
 
 Scenario: Full
-  @source(type=delta, path="sales", contract=Sale) as sales
+  @source(type=delta, path="sales", contract=Row) as sales
   @sink(type=arrow, path="out/full.arrow")
 
-Scenario: Selective
+Scenario: Validated
   @source(type=delta, path="sales", contract=Sale) as sales
+  @do   select id, amount from sales where id <= {limit}
+  @sink(type=arrow, path="out/validated.arrow")
+
+Scenario: Selective
+  @source(type=delta, path="sales", contract=Row) as sales
   @do   select id, amount from sales where id <= {limit}
   @sink(type=arrow, path="out/selective.arrow")
 
@@ -49,10 +61,13 @@ Scenario: Adbc
 
 ROWS = "select i::bigint as id, date '2026-01-01' + (i % 365)::int as day, 'shop ' || i % 1000 as shop, (i * 7919 % 100000)::bigint as amount, i % 3 = 0 as paid"
 
+SELECTIVE = "pyarrow.RecordBatchReader.from_stream(DeltaTable('sales').scan(columns=['id', 'amount'], predicate='id <= {limit}'))"
+
 # The peer of each scenario, as an expression for a stream of record batches.
 PEERS = {
     "full": "pyarrow.RecordBatchReader.from_stream(DeltaTable('sales').scan())",
-    "selective": "pyarrow.RecordBatchReader.from_stream(DeltaTable('sales').scan(columns=['id', 'amount'], predicate='id <= {limit}'))",
+    "selective": SELECTIVE,
+    "validated": SELECTIVE,
     "adbc": "(cursor := dbapi.connect('{url}').cursor()).execute('select * from sales').fetch_record_batch()",
 }
 
@@ -65,7 +80,7 @@ from deltalake import DeltaTable
 start = time.perf_counter()
 batches = {batches}
 with open("peer.arrow", "wb") as file:
-    with pyarrow.ipc.new_file(file, batches.schema) as writer:
+    with pyarrow.ipc.new_file(file, batches.schema, options=pyarrow.ipc.IpcWriteOptions(compression="lz4")) as writer:
         for batch in batches:
             writer.write_batch(batch)
     file.flush()

@@ -17,6 +17,17 @@ tests:
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
       - { series: 'runi_budget_used_ratio{instance="b", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="stop"}', values: 0.8x20 1x20 }
+      - { series: 'runi_dataset_status{instance="a", dataset="d", status="good"}', values: 1x41 }
+      - { series: 'runi_dataset_status{instance="a", dataset="e", status="missing"}', values: _x21 1x20 }
+      - { series: 'runi_dataset_status{instance="b", dataset="e", status="missing"}', values: _x21 1x20 }
+      - { series: 'runi_dataset_status{instance="a", dataset="f", status="failed", root_cause="e"}', values: _x21 1x20 }
+      # The gaps of a backfill close in time.
+      - { series: 'runi_dataset_missing_intervals{instance="a", dataset="d"}', values: 0x10 3x10 0x19 }
+      - { series: 'runi_dataset_missing_intervals{instance="a", dataset="e"}', values: 0x20 1x20 }
+      - { series: 'runi_dataset_anomalies{instance="a", dataset="d"}', values: 0x20 1x20 }
+      - { series: 'runi_gitops_state{instance="a", branch="main", state="applied"}', values: 1x20 stale }
+      - { series: 'runi_gitops_state{instance="a", branch="main", state="failed"}', values: _x21 1x12 stale }
+      - { series: 'runi_gitops_state{instance="a", branch="main", state="unreachable"}', values: _x34 1x7 }
       - { series: 'up{job="runi", instance="c"}', values: 1x20 0x20 }
       # An election is no reason for an alert.
       - { series: 'runi_server_leads{instance="a"}', values: 1x18 0x22 }
@@ -33,6 +44,11 @@ tests:
         eval_time: 40m
         exp_samples:
           - { labels: '{alertname="RuniRunFailed"}', value: 1 }
+          - { labels: '{alertname="RuniDatasetUnhealthy"}', value: 1 }
+          - { labels: '{alertname="RuniUpstreamUnhealthy"}', value: 1 }
+          - { labels: '{alertname="RuniIntervalsMissing"}', value: 1 }
+          - { labels: '{alertname="RuniUnusualRun"}', value: 1 }
+          - { labels: '{alertname="RuniGitOpsSyncFailed"}', value: 1 }
           - { labels: '{alertname="RuniScheduleLate"}', value: 1 }
           - { labels: '{alertname="RuniDataIsOld"}', value: 1 }
           - { labels: '{alertname="RuniManyRowsQuarantined"}', value: 1 }
@@ -44,3 +60,17 @@ tests:
           - { labels: '{alertname="RuniNodeMissing"}', value: 1 }
           - { labels: '{alertname="RuniDiskFull"}', value: 1 }
           - { labels: '{alertname="RuniTelemetryDropped"}', value: 1 }
+
+  - interval: 1m
+    external_labels: { runi_url: "https://runi.example.com" }
+    input_series:
+      - { series: 'runi_gitops_state{instance="a", workspace="shop", environment="prod", state="waiting"}', values: 1x1500 }
+    alert_rule_test:
+      - { alertname: RuniGitOpsAwaitsApproval, eval_time: 23h, exp_alerts: [] }
+      - alertname: RuniGitOpsAwaitsApproval
+        eval_time: 1441m
+        exp_alerts:
+          - exp_labels: { severity: info, workspace: shop, environment: prod, state: waiting }
+            exp_annotations:
+              summary: "A commit of shop has awaited approval for prod for a day."
+              dashboard: "https://runi.example.com/dashboard/plans.html"

@@ -8,6 +8,35 @@ groups:
         annotations:
           summary: "The last run of {{ $labels.scenario }} in {{ $labels.environment }} has failed."
           description: "`runi runs why {{ $labels.scenario }} --env {{ $labels.environment }}` explains it."
+      # The link opens the dataset on the dashboard. `runi_url` is an external label in `prometheus.yml`.
+      - alert: RuniDatasetUnhealthy
+        expr: max without (instance) (runi_dataset_status{status=~"failed|missing|stale", root_cause=""})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dataset }} in {{ $labels.environment }} is {{ $labels.status }}, and no upstream dataset explains it."
+          dashboard: "{{ $externalLabels.runi_url }}/dashboard/dataset-{{ $labels.dataset_id }}.html"
+      - alert: RuniUpstreamUnhealthy
+        expr: max without (instance) (runi_dataset_status{root_cause!=""})
+        for: 15m
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.dataset }} in {{ $labels.environment }} is affected by a problem in {{ $labels.root_cause }}."
+          dashboard: "{{ $externalLabels.runi_url }}/dashboard/dataset-{{ $labels.dataset_id }}.html"
+      # A backfill loads intervals out of order, so its gaps get time to close.
+      - alert: RuniIntervalsMissing
+        expr: max without (instance) (runi_dataset_missing_intervals) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dataset }} in {{ $labels.environment }} lacks {{ $value }} of its intervals."
+          dashboard: "{{ $externalLabels.runi_url }}/dashboard/dataset-{{ $labels.dataset_id }}.html"
+      - alert: RuniUnusualRun
+        expr: max without (instance) (runi_dataset_anomalies) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The last run of {{ $labels.dataset }} in {{ $labels.environment }} has an unusual row count or quarantine rate."
+          dashboard: "{{ $externalLabels.runi_url }}/dashboard/dataset-{{ $labels.dataset_id }}.html"
       - alert: RuniScheduleLate
         expr: max without (instance) (runi_schedule_late_seconds) > 0
         labels: { severity: warning }
@@ -45,6 +74,23 @@ groups:
         annotations:
           summary: "The herd {{ $labels.herd }} has used up its budget, so its runs do not start."
           description: "Raise `stop` in `[budget]` of its file, and use `runi apply`."
+  - name: runi-gitops
+    rules:
+      # Without `state`, the alert keeps firing when one problem follows another.
+      - alert: RuniGitOpsSyncFailed
+        expr: max without (instance, state) (runi_gitops_state{state!~"applied|waiting"})
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The branch {{ $labels.branch }} of {{ $labels.workspace }} is not applied to {{ $labels.environment }}."
+          description: "`runi cluster gitops list` shows the reason."
+      - alert: RuniGitOpsAwaitsApproval
+        expr: max without (instance) (runi_gitops_state{state="waiting"})
+        for: 1d
+        labels: { severity: info }
+        annotations:
+          summary: "A commit of {{ $labels.workspace }} has awaited approval for {{ $labels.environment }} for a day."
+          dashboard: "{{ $externalLabels.runi_url }}/dashboard/plans.html"
   - name: runi-cluster
     rules:
       - alert: RuniServerUnreachable

@@ -1,4 +1,9 @@
 # Lets Prometheus read a cluster. docs/telemetry.md explains where the two files come from.
+global:
+  external_labels:
+    # The address at which browsers reach the cluster. Alerts link to its dashboard.
+    runi_url: https://127.0.0.1:7411
+
 rule_files:
   - alerts.yml
 

@@ -40,6 +40,8 @@ pub struct AgentOptions {
     pub executor_address: Option<String>,
     /// Creates the SQL engine that type-checks scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
+    /// Gets the logs of runs.
+    pub telemetry: Arc<runi_telemetry::Telemetry>,
 }
 
 /// How an agent reaches the servers of its cluster.

@@ -39,6 +39,7 @@ mod mount_plan;
 mod outcome;
 mod ownership;
 mod peers;
+mod progress;
 mod relay;
 mod run;
 pub mod slice;

@@ -4,7 +4,7 @@
 use crate::cgroups::SliceCgroups;
 use crate::slice::{NOT_ISOLATED, SIGNALLED};
 use runi_api::v1::run::State;
-use runi_api::v1::{JobOutput, QuarantinedRow, SliceUsage};
+use runi_api::v1::{IntervalRange, JobOutput, QuarantinedRow, SliceUsage};
 use runi_model::diagnostics::kafka::BROKERS_UNREACHABLE;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
 use runi_model::record::RunRecord;
@@ -18,6 +18,8 @@ use std::time::Duration;
 pub(crate) const MAX_RECORD: usize = 1 << 20;
 /// The maximum number of stale intervals in one report. A later run reports the others.
 const MAX_STALE_INTERVALS: usize = 20_000;
+/// The maximum number of ranges of loaded intervals in one report. The newest are kept.
+const MAX_LOADED_RANGES: usize = 1000;
 /// The exit code for errors in the workspace or its data.
 const PROBLEMS: i32 = 1;
 /// The exit code after a graceful shutdown on a signal.
@@ -39,6 +41,8 @@ pub(crate) struct AttemptOutcome {
     pub examples: Vec<QuarantinedRow>,
     /// The completed intervals that have to be reloaded, oldest first.
     pub stale_intervals: Vec<String>,
+    /// The intervals that the outputs contain, oldest first.
+    pub loaded_intervals: Vec<IntervalRange>,
     /// Set only for jobs.
     pub output: Option<JobOutput>,
     /// Whether the run failed because a step's slice exited.
@@ -106,6 +110,7 @@ impl AttemptOutcome {
             record,
             examples: examples(&output),
             stale_intervals: stale_intervals(&output),
+            loaded_intervals: loaded_intervals(&output),
             has_lost_step,
             is_agent_fault: state == State::Failed && exit_code(status) == i32::from(NOT_ISOLATED),
             ..Self::failed(reason)
@@ -161,6 +166,21 @@ fn stale_intervals(output: &Value) -> Vec<String> {
         .take(MAX_STALE_INTERVALS)
         .map(str::to_owned)
         .collect()
+}
+
+fn loaded_intervals(output: &Value) -> Vec<IntervalRange> {
+    let range = |range: &Value| {
+        Some(IntervalRange {
+            first: range["first"].as_str()?.to_owned(),
+            last: range["last"].as_str()?.to_owned(),
+        })
+    };
+
+    let ranges = output["loaded_intervals"]
+        .as_array()
+        .map_or(&[][..], Vec::as_slice);
+    let older = ranges.len().saturating_sub(MAX_LOADED_RANGES);
+    ranges.iter().skip(older).filter_map(range).collect()
 }
 
 /// Normalizes the exit code, regardless of which process in the slice received a signal.

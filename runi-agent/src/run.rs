@@ -12,7 +12,7 @@ use crate::relay::EgressRelay;
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
 use crate::steps::StepSlices;
 use crate::stream::StreamSupervisor;
-use crate::usage;
+use crate::{progress, usage};
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{
@@ -24,7 +24,7 @@ use runi_model::data_directory::{available_to, working_directory};
 use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, StorageFormat};
 use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
-use runi_telemetry::{EnvironmentOutputs, WorkSummary};
+use runi_telemetry::{EnvironmentOutputs, RunTelemetry, ScenarioLabels, WorkSummary};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -42,8 +42,6 @@ const LOG_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_PART: usize = 64 << 10;
 /// The size of the log buffer, in bytes.
 const MAX_PENDING: usize = 4 << 20;
-/// The maximum size of a run's report, in bytes.
-const MAX_OUTPUT: u64 = 32 << 20;
 const FETCH_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(200));
 const LOG_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 const REPORT_RETRY: RetryPolicy =
@@ -142,6 +140,7 @@ pub(crate) async fn run(agent: &Agent, mut start: Start, cancelled: watch::Recei
         record: end.record,
         examples: end.examples,
         stale_intervals: end.stale_intervals,
+        loaded_intervals: end.loaded_intervals,
         output: end.output,
         is_agent_fault: end.is_agent_fault,
         usage: Some(usage),
@@ -318,7 +317,7 @@ fn needs_driver(pipeline: &Pipeline) -> bool {
     })
 }
 
-/// Reads the final report of a slice. For a stream, also forwards its progress.
+/// Reads the final report of a slice, and forwards its progress until then.
 async fn read_report(
     agent: &Agent,
     run: &Run,
@@ -326,15 +325,13 @@ async fn read_report(
     supervisor: Option<&StreamSupervisor>,
     cancelled: watch::Receiver<bool>,
 ) -> String {
-    let mut output = String::new();
     match (stdout, supervisor) {
         (Some(stdout), Some(supervisor)) => {
-            output = supervisor.supervise(agent, run, stdout, cancelled).await
+            supervisor.supervise(agent, run, stdout, cancelled).await
         }
-        (Some(stdout), None) => _ = stdout.take(MAX_OUTPUT).read_to_string(&mut output).await,
-        (None, _) => {}
+        (Some(stdout), None) => progress::read_report(agent, run, stdout).await,
+        (None, _) => String::new(),
     }
-    output
 }
 
 pub(crate) fn plan_mounts(
@@ -717,6 +714,24 @@ fn kill(child: &mut Child) {
     let _ = child.start_kill();
 }
 
+/// What identifies a run in log records.
+fn to_telemetry(run: &Run) -> RunTelemetry {
+    RunTelemetry {
+        id: run.id.parse().unwrap_or_default(),
+        scenario: ScenarioLabels {
+            herd: run.herd.clone(),
+            workspace: run.workspace.clone(),
+            environment: run.environment.clone(),
+            name: run.scenario.clone(),
+        },
+        created: SystemTime::now(),
+        parent: run.traceparent.parse().ok(),
+        decisions: Vec::new(),
+        attempts: Vec::new(),
+        work: WorkSummary::default(),
+    }
+}
+
 /// Log output that has not been sent yet.
 #[derive(Default)]
 struct LogBuffer {
@@ -749,8 +764,11 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
 
     let send = async {
         let (mut last_error, mut offset) = (String::new(), 0);
+        let telemetry = to_telemetry(run);
         loop {
-            tokio::time::sleep(LOG_INTERVAL).await;
+            if lock().text.len() < LOG_PART {
+                tokio::time::sleep(LOG_INTERVAL).await;
+            }
             let (text, is_last) = {
                 let mut pending = lock();
                 // Send whole lines, unless one is very long.
@@ -780,6 +798,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
 
             // Job logs are not stored, because a warning could identify the data subject.
             if !text.is_empty() && !run.job().is_some() {
+                agent.options.telemetry.run_printed(&telemetry, &text);
                 let length = text.len() as u64;
                 let request = AppendLogRequest {
                     attempt: Some(attempt(run)),
@@ -803,6 +822,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             if is_last {
                 return last_error;
             }
+            tokio::task::yield_now().await;
         }
     };
     tokio::join!(read, send).1

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 const TERM: Duration = Duration::from_secs(3600);
 /// Progress reports slow down even when they succeed, because every server stores each one.
 const REPORT_SCHEDULE: RetryPolicy =
-    RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
+    RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(3));
 /// How often inputs are checked for replacement.
 const CHECK: Duration = Duration::from_millis(500);
 /// The maximum size of a report line, in bytes.
@@ -126,6 +126,7 @@ impl StreamSupervisor {
                 caught_up,
                 record: record.unwrap_or_default(),
                 domain: self.domain.clone(),
+                snapshot: String::new(),
             }));
         }
     }

@@ -1,5 +1,7 @@
 //! The datasets of one environment, with dataset-level and column-level lineage.
 
+use crate::layout::LayoutCache;
+use crate::scenario::CatalogScenario;
 use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::ScenarioGraph;
@@ -19,9 +21,12 @@ pub struct Catalog {
     pub workspace: String,
     pub environment: String,
     pub datasets: Vec<Dataset>,
+    /// By slug.
+    pub scenarios: BTreeMap<String, CatalogScenario>,
     /// The scenarios that gained or lost a dataset through an override.
     pub moved: BTreeSet<String>,
     by_id: BTreeMap<String, usize>,
+    pub(crate) layouts: LayoutCache,
 }
 
 /// The output of a sink, or an external input that no sink in the workspace writes.
@@ -89,6 +94,12 @@ impl Dataset {
         self.contract.as_ref().map(|binding| &binding.contract)
     }
 
+    /// Whether it is the output of a sink with `on=invalid`.
+    #[must_use]
+    pub fn is_quarantine(&self) -> bool {
+        self.writer.as_ref().is_some_and(|it| it.is_quarantine)
+    }
+
     /// The owner declared in the contract, or an empty string.
     #[must_use]
     pub fn owner(&self) -> &str {
@@ -152,6 +163,10 @@ impl Catalog {
         let mut catalog = Self {
             workspace: workspace.to_owned(),
             environment: environment.to_owned(),
+            scenarios: pipelines
+                .iter()
+                .map(|it| (it.slug.clone(), CatalogScenario::new(it, workspace)))
+                .collect(),
             ..Self::default()
         };
 
@@ -258,6 +273,17 @@ impl Catalog {
                 .collect();
             self.moved.extend(gone);
         }
+    }
+
+    /// The scenario that writes a dataset.
+    #[must_use]
+    pub fn writer_of(&self, dataset: &Dataset) -> Option<&CatalogScenario> {
+        self.scenarios.get(&dataset.writer.as_ref()?.scenario)
+    }
+
+    /// The id of a group of datasets in page names. An empty name stands for the whole catalog.
+    pub(crate) fn group_id(&self, name: &str) -> String {
+        dataset_id(&self.workspace, &self.environment, "", name)
     }
 
     /// Finds a dataset and its index by id.

@@ -2,9 +2,12 @@
 //!
 //! - [`Catalog`] derives datasets and column-level lineage from compiled pipelines.
 //! - [`summarize`] reduces a run to the bounded summary that a dataset's history keeps.
-//! - [`Health`] rates a dataset by its latest runs.
-//! - [`pages`] renders HTML, which a cluster serves and `runi dashboard --out` writes to files.
-//! - [`web`] has the origin checks and security headers for serving those pages.
+//! - [`RatedCatalog`] has the status of each dataset, with its root cause. The CLI, the metrics and
+//!   the pages all use it.
+//! - [`local`] derives that status from a workspace's run log, without a cluster.
+//! - [`pages`] renders HTML, which a cluster or `runi dashboard` serves, or writes to files.
+//! - [`web`] has the origin checks and security headers for serving those pages, and [`Action`]
+//!   translates their forms to API requests.
 //!
 //! # Example
 //!
@@ -23,12 +26,22 @@
 //! assert_eq!((summary.state(), summary.rows_read), (State::Failed, 0));
 //! ```
 
+mod action;
+mod anomaly;
 mod catalog;
-mod health;
+mod intervals;
+mod layout;
+pub mod local;
 pub mod pages;
+mod scenario;
+mod status;
 mod summary;
 pub mod web;
 
+pub use action::{Action, ActionForm};
+pub use anomaly::{BASELINE_RUNS, find_anomalies};
 pub use catalog::{Catalog, Dataset, DatasetColumn, DatasetWriter};
-pub use health::{Health, RunOutcomes};
+pub use intervals::{IntervalLedger, IntervalRange, IntervalState};
+pub use scenario::CatalogScenario;
+pub use status::{Allows, DatasetRow, DatasetStatus, Health, RatedCatalog, RunOutcomes};
 pub use summary::summarize;

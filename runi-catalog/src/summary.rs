@@ -1,7 +1,7 @@
 //! Run summaries. They are bounded in size, so that a scenario can keep a long history.
 
 use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
-use runi_model::record::{RunRecord, StageKind};
+use runi_model::record::{RunRecord, RunStatus, StageKind, StageRecord};
 use std::cmp::Reverse;
 
 /// The maximum number of checks and of violated rules, and the maximum string length.
@@ -10,7 +10,7 @@ const MAX_TEXT: usize = 300;
 /// The maximum number of sinks.
 const MAX_SINKS: usize = 200;
 
-fn truncate(text: &str) -> String {
+pub(crate) fn truncate(text: &str) -> String {
     text.char_indices()
         .nth(MAX_TEXT)
         .and_then(|(end, _)| text.get(..end))
@@ -53,9 +53,9 @@ pub(crate) fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 }
 
 /// The violated rules, most frequent first.
-pub(crate) fn broken_rules(record: &RunRecord) -> Vec<BrokenRule> {
+pub(crate) fn broken_rules(stages: &[StageRecord]) -> Vec<BrokenRule> {
     let mut broken = Vec::new();
-    for stage in &record.stages {
+    for stage in stages {
         broken.extend(
             stage
                 .rules
@@ -89,6 +89,12 @@ pub(crate) fn checks(record: &RunRecord) -> Vec<CheckResult> {
 /// Summarizes a run. Row counts are zero if it has no record.
 #[must_use]
 pub fn summarize(run: &Run) -> RunSummary {
+    let record = serde_json::from_str::<RunRecord>(&run.record).ok();
+    summarize_with(run, record.as_ref())
+}
+
+/// As [`summarize`], with a record that is already parsed.
+pub(crate) fn summarize_with(run: &Run, record: Option<&RunRecord>) -> RunSummary {
     let mut summary = RunSummary {
         id: run.id.clone(),
         workspace: run.workspace.clone(),
@@ -99,11 +105,12 @@ pub fn summarize(run: &Run) -> RunSummary {
         job: run.job,
         upstream_failed: run.upstream_failed,
         reason: truncate(&without_credentials(&run.reason)),
+        interval: truncate(&run.interval),
         time: run.ended.or(run.started).or(run.created),
         ..RunSummary::default()
     };
 
-    let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) else {
+    let Some(record) = record else {
         return summary;
     };
     for file in &record.outputs {
@@ -119,15 +126,23 @@ pub fn summarize(run: &Run) -> RunSummary {
 
     RunSummary {
         duration_ms: record.duration_ms,
-        interval: truncate(record.interval.as_deref().unwrap_or_default()),
+        interval: truncate(record.interval.as_deref().unwrap_or(&run.interval)),
+        rows_published: record.rows_published(),
+        is_comparable: record.status == RunStatus::Succeeded
+            && record.stream.is_none()
+            && record.replayed.is_empty()
+            && record.unwritten.is_empty(),
         rows_read: sum(record
             .stages
             .iter()
             .filter(|stage| stage.kind == StageKind::Source)
             .map(|stage| stage.rows_in)),
         rows_quarantined: sum(record.stages.iter().map(|stage| stage.quarantined)),
-        checks: checks(&record).into_iter().take(MAX_ITEMS).collect(),
-        broken_rules: broken_rules(&record).into_iter().take(MAX_ITEMS).collect(),
+        checks: checks(record).into_iter().take(MAX_ITEMS).collect(),
+        broken_rules: broken_rules(&record.stages)
+            .into_iter()
+            .take(MAX_ITEMS)
+            .collect(),
         ..summary
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::pages::ASSETS;
 use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN, REFERRER_POLICY,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, LOCATION, ORIGIN, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use http::uri::Authority;
@@ -12,7 +12,7 @@ use runi_api::v1::Page;
 /// The Content Security Policy. Pages load only their own style and script, which backs up HTML
 /// escaping.
 pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
-     img-src data:; form-action 'self'; base-uri 'none'";
+     connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'";
 
 /// The loopback host names.
 pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
@@ -78,6 +78,17 @@ pub fn html(status: StatusCode, page: String) -> Response<String> {
     respond(status, "text/html; charset=utf-8", page)
 }
 
+/// Redirects the browser to a page after a form was submitted.
+#[must_use]
+pub fn redirect(location: &str) -> Response<String> {
+    let mut response = html(StatusCode::SEE_OTHER, String::new());
+    let location = HeaderValue::try_from(location).ok();
+    response
+        .headers_mut()
+        .extend(location.map(|to| (LOCATION, to)));
+    response
+}
+
 /// Builds the response for a page that a cluster rendered.
 #[must_use]
 pub fn page(page: Page) -> Response<String> {
@@ -87,7 +98,7 @@ pub fn page(page: Page) -> Response<String> {
     html(status.unwrap_or(StatusCode::BAD_GATEWAY), page.html)
 }
 
-/// Builds the response for the stylesheet or the script. `None` for other names.
+/// Builds the response for the stylesheet or a script. `None` for other names.
 #[must_use]
 pub fn asset(name: &str) -> Option<Response<String>> {
     ASSETS

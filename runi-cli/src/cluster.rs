@@ -35,6 +35,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(100));
 
 impl ClusterSession {
+    /// Whether the user has credentials for a cluster, or has named a file with them.
+    pub(crate) fn is_configured() -> Result<bool, CommandError> {
+        Ok(std::env::var_os(VARIABLE).is_some() || SavedCredentials::read()?.is_some())
+    }
+
     pub(crate) fn connect() -> Result<Self, CommandError> {
         let login = SavedCredentials::read()?.ok_or_else(|| {
             if let Some(path) = std::env::var_os(VARIABLE) {

@@ -14,6 +14,7 @@ mod files;
 mod host;
 mod intervals;
 mod keys;
+mod live;
 mod logging;
 mod login;
 #[cfg_attr(not(feature = "cluster"), path = "node/disabled.rs")]
@@ -26,6 +27,7 @@ mod render;
 mod resource_limits;
 mod shell;
 mod slice;
+mod status;
 mod telemetry;
 mod topics;
 mod workspace;

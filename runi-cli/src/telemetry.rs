@@ -4,6 +4,7 @@
 use crate::render::text::plural;
 use crate::shell::Shell;
 use crate::workspace;
+use runi_catalog::local::ActiveRun;
 use runi_engine::run::InputProgress;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::Pipeline;
@@ -13,7 +14,7 @@ use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{
     AttemptTelemetry, DatasetNamer, DeliveryStats, EndCause, EnvironmentOutputs, RunTelemetry,
     ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry, TelemetrySettings, TraceParent,
-    WorkSummary,
+    WorkSummary, describe_active_runs,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -88,10 +89,8 @@ pub(crate) struct TelemetryExporter<'a> {
     workspace: String,
     datasets: DatasetNamer,
     parent: Option<TraceParent>,
-    metrics_file: Option<PathBuf>,
+    pub metrics_file: Option<MetricsFile>,
     wants_metrics: bool,
-    /// The workspace's current scenarios. Only these get metric series.
-    declared: BTreeSet<String>,
     /// Whether the totals were stored. `None` until they change.
     stored: Option<io::Result<()>>,
     /// By scenario slug.
@@ -120,21 +119,29 @@ impl<'a> TelemetryExporter<'a> {
             environment: own.environment,
         });
 
-        Self {
-            shell,
-            pipelines,
-            workspace: workspace.manifest().name.clone(),
-            datasets: DatasetNamer {
-                root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()),
-                own,
-            },
-            parent: settings.parent,
-            metrics_file: settings.metrics_file.clone(),
-            wants_metrics: settings.wants_metrics(),
+        let root = std::path::absolute(root).unwrap_or_else(|_| root.to_owned());
+        let name = &workspace.manifest().name;
+        let metrics_file = settings.metrics_file.clone().map(|path| MetricsFile {
+            path,
+            root: root.clone(),
             declared: workspace
                 .scenarios()
                 .map(|(_, facts)| facts.slug.clone())
                 .collect(),
+            selected: pipelines
+                .iter()
+                .map(|pipeline| labels(pipeline, name))
+                .collect(),
+        });
+
+        Self {
+            shell,
+            pipelines,
+            workspace: workspace.manifest().name.clone(),
+            datasets: DatasetNamer { root, own },
+            parent: settings.parent,
+            metrics_file,
+            wants_metrics: settings.wants_metrics(),
             stored: None,
             open: BTreeMap::new(),
             telemetry: Telemetry::new(settings),
@@ -225,15 +232,7 @@ impl<'a> TelemetryExporter<'a> {
             return;
         };
 
-        let scenario = ScenarioLabels {
-            herd: pipeline
-                .herd
-                .clone()
-                .unwrap_or_else(|| slug(&self.workspace)),
-            workspace: self.workspace.clone(),
-            environment: pipeline.environment.clone(),
-            name: name.to_owned(),
-        };
+        let scenario = labels(pipeline, &self.workspace);
         let created = SystemTime::now();
         let work = WorkSummary::of(pipeline, &self.datasets, None);
         let run = RunTelemetry {
@@ -314,11 +313,38 @@ impl<'a> TelemetryExporter<'a> {
         self.telemetry.push(&run.scenario, &totals);
     }
 
-    /// Writes the totals of all scenarios for Prometheus.
     fn write_metrics(&self) -> io::Result<()> {
-        let (root, Some(path)) = (&self.datasets.root, &self.metrics_file) else {
-            return Ok(());
-        };
+        self.metrics_file
+            .as_ref()
+            .map_or(Ok(()), |file| file.write(&[]))
+    }
+}
+
+fn labels(pipeline: &Pipeline, workspace: &str) -> ScenarioLabels {
+    ScenarioLabels {
+        herd: pipeline.herd_in(workspace),
+        workspace: workspace.to_owned(),
+        environment: pipeline.environment.clone(),
+        name: pipeline.slug.clone(),
+    }
+}
+
+/// The file for the textfile collector of Prometheus.
+#[derive(Clone)]
+pub(crate) struct MetricsFile {
+    path: PathBuf,
+    /// The workspace.
+    root: PathBuf,
+    /// The workspace's current scenarios. Only these get metric series.
+    declared: BTreeSet<String>,
+    /// The scenarios of this command.
+    selected: Vec<ScenarioLabels>,
+}
+
+impl MetricsFile {
+    /// Writes the totals of all scenarios, and the counters of this command's `active` runs.
+    pub(crate) fn write(&self, active: &[&ActiveRun]) -> io::Result<()> {
+        let (root, path) = (&self.root, &self.path);
         let _lock = lock_totals(root);
         let files =
             std::fs::read_dir(runi_state::readable_path(root, TOTALS).map_err(io::Error::other)?)?
@@ -329,10 +355,17 @@ impl<'a> TelemetryExporter<'a> {
         let declared: BTreeMap<_, _> = all
             .filter(|(scenario, _)| self.declared.contains(&scenario.name))
             .collect();
+
         let mut metrics = Metrics::default();
-        declared
-            .iter()
-            .for_each(|(scenario, totals)| totals.describe(scenario, &mut metrics));
+        for (scenario, totals) in &declared {
+            totals.describe(scenario, &mut metrics);
+        }
+        for run in active {
+            if let Some(scenario) = self.selected.iter().find(|it| it.name == run.slug) {
+                describe_active_runs(scenario, std::slice::from_ref(&run.progress), &mut metrics);
+            }
+        }
+
         runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes())
             .map_err(cannot_write(path))
     }

@@ -489,7 +489,7 @@ fn delivery_change(
     let [old_options, new_options] = [old_sink, new_sink].map(|sink| {
         (
             &sink.partition,
-            sink.metadata,
+            (sink.metadata, sink.record_lineage),
             sink.deletion_vectors,
             sink.time_travel,
         )

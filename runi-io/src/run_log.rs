@@ -42,6 +42,29 @@ struct AlertLine {
     alerts: Vec<AlertRecord>,
 }
 
+/// The content of one line.
+#[derive(Debug)]
+pub enum LogEntry {
+    Run(Box<RunRecord>),
+    /// The alerts of the run with this ID.
+    Alerts(String, Vec<AlertRecord>),
+    /// A line that this version cannot parse.
+    Unreadable,
+}
+
+impl LogEntry {
+    fn parse(line: &str) -> Self {
+        let text = RunLogLine::parse(line).map_or("", |line| line.record);
+        if let Ok(record) = serde_json::from_str(text) {
+            Self::Run(record)
+        } else if let Ok(AlertLine { run_id, alerts }) = serde_json::from_str(text) {
+            Self::Alerts(run_id, alerts)
+        } else {
+            Self::Unreadable
+        }
+    }
+}
+
 /// The result of [`RunLog::read`].
 #[derive(Debug, Default)]
 pub struct LogContents {
@@ -296,23 +319,49 @@ impl RunLog {
     pub fn read(&self) -> Result<LogContents, StorageError> {
         let mut contents = LogContents::default();
         for line in self.text()?.lines() {
-            let text = RunLogLine::parse(line).map_or("", |line| line.record);
-            if let Ok(record) = serde_json::from_str::<RunRecord>(text) {
-                contents.records.push(record);
-            } else if let Ok(AlertLine { run_id, alerts }) = serde_json::from_str(text) {
-                // The run is usually only a few lines above its alerts.
-                let run = contents
-                    .records
-                    .iter_mut()
-                    .rev()
-                    .find(|record| record.run_id == run_id);
-                run.into_iter()
-                    .for_each(|record| record.alerts.clone_from(&alerts));
-            } else {
-                contents.unreadable += 1;
+            match LogEntry::parse(line) {
+                LogEntry::Run(record) => contents.records.push(*record),
+                LogEntry::Alerts(run_id, alerts) => {
+                    // The run is usually only a few lines above its alerts.
+                    let mut records = contents.records.iter_mut();
+                    if let Some(run) = records.rfind(|record| record.run_id == run_id) {
+                        run.alerts = alerts;
+                    }
+                }
+                LogEntry::Unreadable => contents.unreadable += 1,
             }
         }
         Ok(contents)
+    }
+
+    /// Passes each complete line after the byte `offset` to `visit`, and returns the offset at which
+    /// to continue. `None` if the log is shorter than `offset`, because it was deleted.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn read_from(
+        &self,
+        mut offset: u64,
+        mut visit: impl FnMut(LogEntry),
+    ) -> Result<Option<u64>, StorageError> {
+        let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
+        let file = File::open(state::readable_path(&self.root, LOG)?);
+        let Some(mut file) = if_found(file).map_err(failed)? else {
+            return Ok((offset == 0).then_some(0));
+        };
+        if file.metadata().map_err(failed)?.len() < offset {
+            return Ok(None);
+        }
+
+        file.seek(SeekFrom::Start(offset)).map_err(failed)?;
+        let mut reader = BufReader::with_capacity(1 << 16, file);
+        let mut line = Vec::new();
+        while reader.read_until(b'\n', &mut line).map_err(failed)? > 0 && line.ends_with(b"\n") {
+            offset += line.len() as u64;
+            visit(LogEntry::parse(String::from_utf8_lossy(&line).trim_end()));
+            line.clear();
+        }
+        Ok(Some(offset))
     }
 
     /// All runs, oldest first and without replays. This is faster than [`RunLog::records`].
@@ -435,6 +484,7 @@ mod tests {
             finished_at: String::new(),
             duration_ms: 1,
             stages: Vec::new(),
+            timeline: Vec::new(),
             drift: Vec::new(),
             verdicts: Vec::new(),
             alerts: Vec::new(),

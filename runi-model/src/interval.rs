@@ -113,6 +113,12 @@ pub struct Interval {
 }
 
 impl Interval {
+    /// The number of intervals from this one through `last`, which must have the same unit.
+    #[must_use]
+    pub fn count_through(self, last: Self) -> u64 {
+        u64::try_from(last.number - self.number + 1).unwrap_or_default()
+    }
+
     /// A number with the same order as the intervals. It grows by one from each to the next.
     #[must_use]
     pub fn to_bits(self) -> u64 {

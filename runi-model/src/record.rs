@@ -1,9 +1,11 @@
 //! The record of a run.
 
 mod distribution;
+mod progress;
 mod totals;
 
 pub use distribution::{DistributionRecord, ExecutorRecord, JobStageRecord, TaskSummary};
+pub use progress::{RunProgress, StageSpan};
 
 use crate::contract::OnFail;
 use crate::document::DocumentVersion;
@@ -133,6 +135,9 @@ pub struct RunRecord {
     pub duration_ms: u64,
     /// The row counts of each stage.
     pub stages: Vec<StageRecord>,
+    /// When each stage was active. A stage that never started is absent.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub timeline: Vec<StageSpan>,
     /// What the executors have done. `None` for a local run.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub distribution: Option<DistributionRecord>,
@@ -425,6 +430,15 @@ impl RunRecord {
     #[must_use]
     pub fn rows_quarantined(&self) -> u64 {
         self.stages.iter().map(|stage| stage.quarantined).sum()
+    }
+
+    /// Rows of all committed outputs except the quarantine.
+    #[must_use]
+    pub fn rows_published(&self) -> u64 {
+        // Only the sinks of valid rows have lineage.
+        let is_data = |name: &str| self.lineage.iter().any(|lineage| lineage.sink == name);
+        let outputs = self.outputs.iter().filter(|output| is_data(&output.name));
+        outputs.fold(0, |sum, output| sum.saturating_add(output.rows))
     }
 
     /// Rows of all committed outputs, the quarantine among them.

@@ -4,6 +4,10 @@ use crate::record::{RunRecord, StreamRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// Begins each line with a [`RunProgress`](crate::record::RunProgress), which a batch run prints
+/// before its report.
+pub const PROGRESS_PREFIX: &str = "progress ";
+
 /// What `runi job` prints.
 #[derive(Default, Serialize, Deserialize)]
 pub struct JobReport {

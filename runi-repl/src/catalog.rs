@@ -4,7 +4,7 @@ use crate::tokens::is_word;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{DeclaredLabels, Workspace};
-use runi_model::contract::{Contract, Field, Sensitivity};
+use runi_model::contract::{Contract, Field, OnFail, Sensitivity};
 use runi_model::ir::{
     ContractBinding, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
     SourceNode,
@@ -379,6 +379,13 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
             sensitivity,
             ..Field::new(&column.name, column.ty.clone())
         });
+    }
+    for column in sink.metadata_columns() {
+        contract
+            .fields
+            .push(Field::new(column.name(), column.data_type()));
+        // Rows may be older than the setting.
+        contract.drift.missing = OnFail::Warn;
     }
 
     let (schema, sensitive) = (contract.schema(), contract.sensitive_fields());

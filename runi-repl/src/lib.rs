@@ -47,6 +47,7 @@ mod rows;
 mod select;
 mod session;
 mod tokens;
+mod trace;
 
 pub use catalog::ReplCatalog;
 pub use complete::CompletionCandidate;
@@ -55,3 +56,4 @@ pub use export::ExportHost;
 pub use rows::PreviewRows;
 pub use session::{ReplOutput, ReplReply, ReplSession, ReplyNote};
 pub use tokens::{continues_with, is_complete};
+pub use trace::{TracedRows, trace_rows};

@@ -157,6 +157,21 @@ impl ReplSession {
         Ok(reply)
     }
 
+    /// As [`Self::run`], for a line that is known to be a query.
+    pub(crate) fn run_query(
+        &mut self,
+        sql: &str,
+        stop: &AtomicBool,
+    ) -> Result<ReplReply, ReplError> {
+        self.query(
+            sql,
+            StopCondition {
+                flag: stop,
+                deadline: None,
+            },
+        )
+    }
+
     /// The command of a line, without its colon. Some commands also have the names that other shells
     /// give them, unless a table has that name.
     fn command_in(&self, line: &str) -> Option<String> {

@@ -5,11 +5,12 @@
 use crate::Attributes;
 use crate::metrics::Metric;
 use crate::totals::{MAX_PARTS, seconds};
+use crate::trace::within;
 use crate::work::DistributionTelemetry;
 use runi_model::record::TaskSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 const ATTEMPTS: Metric = Metric(
     "runi_distributed_task_attempts_total",
@@ -128,18 +129,11 @@ pub(crate) struct TaskSpan {
 /// The spans of a run whose engine ran from `start` to `end`.
 pub(crate) fn spans(
     run: &DistributionTelemetry,
-    (start, end): (SystemTime, SystemTime),
+    period: (SystemTime, SystemTime),
 ) -> Vec<TaskSpan> {
-    let time = |ms: u64| {
-        let time = start.checked_add(Duration::from_millis(ms));
-        time.map_or(end, |time| time.min(end))
-    };
     let span = |name: String, tasks: &TaskSummary, own: Attributes| TaskSpan {
         name,
-        period: (
-            time(tasks.start_ms),
-            time(tasks.start_ms.saturating_add(tasks.duration_ms)),
-        ),
+        period: within(period, (tasks.start_ms, tasks.duration_ms)),
         attributes: [own, task_attributes(tasks)].concat(),
     };
 
@@ -185,6 +179,7 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
     use runi_model::record::{DistributionRecord, ExecutorRecord, JobStageRecord};
+    use std::time::Duration;
 
     fn run(shuffled: Option<u64>) -> DistributionTelemetry {
         let summary = TaskSummary {

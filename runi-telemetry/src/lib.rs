@@ -17,7 +17,9 @@
 
 mod distribution;
 mod fluent;
+mod grpc;
 mod lineage;
+mod live;
 mod log;
 pub mod metrics;
 mod names;
@@ -30,6 +32,7 @@ mod trace;
 mod transport;
 mod work;
 
+pub use live::describe_active_runs;
 pub use names::{DatasetNamer, EnvironmentOutputs};
 pub use queue::DeliveryStats;
 pub use run::{
@@ -121,6 +124,14 @@ impl Telemetry {
             });
         }
         self.log(&log::ended(run, cause, time));
+    }
+
+    /// Forwards what a run has printed, with a log record for each line. This is opt-in, because an
+    /// error message can quote a value that is not sensitive.
+    pub fn run_printed(&self, run: &RunTelemetry, text: &str) {
+        if self.settings.forwards_run_logs {
+            self.log(&log::printed(run, text, SystemTime::now()));
+        }
     }
 
     /// Logs an event on a cluster node.

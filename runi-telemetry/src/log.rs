@@ -1,5 +1,4 @@
-//! Structured log records for a run. Its console output is never exported, because it can contain
-//! row values.
+//! Structured log records for a run.
 
 use crate::Attributes;
 use crate::run::{AttemptTelemetry, EndCause, RunTelemetry};
@@ -53,6 +52,22 @@ impl RunLogRecord {
         self.attributes.extend(attributes);
         self
     }
+}
+
+/// A record for each line of a run's console output.
+pub(crate) fn printed(run: &RunTelemetry, text: &str, time: SystemTime) -> Vec<RunLogRecord> {
+    let record = |line: &str| {
+        let level = match line.trim_start() {
+            start if start.starts_with("error") => LogSeverity::Error,
+            start if start.starts_with("warning") => LogSeverity::Warn,
+            _ => LogSeverity::Info,
+        };
+        RunLogRecord::of(run, time, level, line).with(vec![("log.iostream", "stderr".into())])
+    };
+    text.lines()
+        .filter(|line| !line.trim().is_empty())
+        .map(record)
+        .collect()
 }
 
 pub(crate) fn retried(run: &RunTelemetry, time: SystemTime) -> RunLogRecord {

@@ -23,8 +23,11 @@ pub(crate) const CONTENT_TYPE: &str = "application/x-protobuf";
 
 /// The number of items that a partial success rejected. `None` if all were accepted.
 pub(crate) fn rejected(response: &[u8]) -> Option<i64> {
-    // The response for logs has the same wire format.
-    let response = ExportTraceServiceResponse::decode(response).ok()?;
+    rejected_in(ExportTraceServiceResponse::decode(response).ok()?)
+}
+
+/// As [`rejected`]. The response for logs has the same wire format.
+pub(crate) fn rejected_in(response: ExportTraceServiceResponse) -> Option<i64> {
     Some(response.partial_success?.rejected_spans).filter(|items| *items > 0)
 }
 

@@ -19,6 +19,19 @@ pub struct ScenarioLabels {
     pub name: String,
 }
 
+impl ScenarioLabels {
+    /// The name and the value of each metric label.
+    #[must_use]
+    pub fn labels(&self) -> [(&'static str, &str); 4] {
+        [
+            ("herd", &self.herd),
+            ("workspace", &self.workspace),
+            ("environment", &self.environment),
+            ("scenario", &self.name),
+        ]
+    }
+}
+
 /// Everything that is exported about a run.
 #[derive(Debug, Clone)]
 pub struct RunTelemetry {

@@ -2,6 +2,7 @@
 //! [OpenTelemetry specification](https://opentelemetry.io/docs/specs/otel/protocol/exporter/), and
 //! `OPENLINEAGE_*` follows the OpenLineage clients.
 
+use crate::grpc::{GrpcEndpoint, OtlpService};
 use crate::trace::TraceParent;
 use crate::transport::{ExportTransport, HttpEndpoint, TIMEOUT};
 use crate::{lineage, metrics};
@@ -55,6 +56,8 @@ pub struct TelemetrySettings {
     pub(crate) resource: BTreeMap<String, String>,
     pub(crate) lineage: lineage::LineageSettings,
     pub(crate) wait: Duration,
+    /// Whether the receivers of logs get what runs print.
+    pub(crate) forwards_run_logs: bool,
 }
 
 impl TelemetrySettings {
@@ -70,8 +73,14 @@ impl TelemetrySettings {
             problems: Vec::new(),
         };
         let receivers = [
-            (TelemetrySignal::Traces, reader.otlp("TRACES")),
-            (TelemetrySignal::Logs, reader.otlp("LOGS")),
+            (
+                TelemetrySignal::Traces,
+                reader.otlp("TRACES", OtlpService::Traces),
+            ),
+            (
+                TelemetrySignal::Logs,
+                reader.otlp("LOGS", OtlpService::Logs),
+            ),
             (TelemetrySignal::Fluent, reader.fluent()),
             (TelemetrySignal::Lineage, reader.lineage()),
             (TelemetrySignal::Metrics, reader.pushgateway()),
@@ -107,6 +116,9 @@ impl TelemetrySettings {
                     .unwrap_or(DEFAULT_WAIT_SECONDS)
                     .into(),
             ),
+            forwards_run_logs: reader
+                .parsed(&["RUNI_FORWARD_RUN_LOGS"], "`true` or `false`", parse_value)
+                .unwrap_or_default(),
             problems: reader.problems,
         };
 
@@ -216,7 +228,7 @@ impl EnvReader<'_> {
         })
     }
 
-    fn otlp(&mut self, signal: &str) -> Option<ExportTransport> {
+    fn otlp(&mut self, signal: &str, service: OtlpService) -> Option<ExportTransport> {
         if self.is("OTEL_SDK_DISABLED", "true")
             || self.is(&format!("OTEL_{signal}_EXPORTER"), "none")
         {
@@ -239,10 +251,14 @@ impl EnvReader<'_> {
         };
 
         let [own, common] = names("PROTOCOL");
-        self.parsed(
+        let is_grpc = self.parsed(
             &[&own, &common],
-            "`http/protobuf`, which collectors accept at the port 4318",
-            |text| (text == "http/protobuf").then_some(()),
+            "`http/protobuf` or `grpc`",
+            |text| match text {
+                "http/protobuf" => Some(false),
+                "grpc" => Some(true),
+                _ => None,
+            },
         );
 
         let [own, common] = names("HEADERS");
@@ -273,11 +289,21 @@ impl EnvReader<'_> {
             .filter(|timeout| *timeout > 0);
         let timeout = timeout.map_or(TIMEOUT, |timeout| Duration::from_millis(timeout.into()));
 
+        let headers = headers.unwrap_or_default();
+        if is_grpc == Some(true) {
+            return Some(ExportTransport::Grpc(Box::new(GrpcEndpoint {
+                service,
+                url,
+                headers,
+                timeout,
+                client: OnceLock::new(),
+            })));
+        }
         Some(http(
             Method::POST,
             url,
             crate::otlp::CONTENT_TYPE,
-            headers.unwrap_or_default(),
+            headers,
             timeout,
         ))
     }

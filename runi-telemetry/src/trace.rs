@@ -181,7 +181,8 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
             let period = engine_period(attempt, run.work.duration_ms);
             for stage in &run.work.stages {
                 let name = stage_part(&stage.name);
-                spans.push(span(&name, &part, &name, period, stage.attributes()));
+                let time = stage.active.map_or(period, |active| within(period, active));
+                spans.push(span(&name, &part, &name, time, stage.attributes()));
             }
 
             let distributed = run.work.distribution.iter();
@@ -195,7 +196,23 @@ pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> V
     spans
 }
 
-/// The period in which the engine ran. Stages are pipelined, so they all share it.
+/// The part of `period` that has this offset and this duration in milliseconds.
+pub(crate) fn within(
+    (start, end): (SystemTime, SystemTime),
+    (offset_ms, duration_ms): (u64, u64),
+) -> (SystemTime, SystemTime) {
+    let after = |ms| {
+        start
+            .checked_add(Duration::from_millis(ms))
+            .map_or(end, |time| time.min(end))
+    };
+    (
+        after(offset_ms),
+        after(offset_ms.saturating_add(duration_ms)),
+    )
+}
+
+/// The period in which the engine ran.
 fn engine_period(attempt: &AttemptTelemetry, milliseconds: u64) -> (SystemTime, SystemTime) {
     let start = attempt
         .ended()

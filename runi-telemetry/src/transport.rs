@@ -1,5 +1,6 @@
-//! Sends one message over HTTP, TCP or to a file.
+//! Sends one message over HTTP, gRPC or TCP, or to a file.
 
+use crate::grpc::GrpcEndpoint;
 use crate::otlp;
 use runi_http::{AttemptError, ClientBuilder, retry_after};
 use std::fmt;
@@ -43,6 +44,7 @@ impl From<Vec<u8>> for ExportMessage {
 
 pub(crate) enum ExportTransport {
     Http(Box<HttpEndpoint>),
+    Grpc(Box<GrpcEndpoint>),
     /// A Fluentd receiver at `host:port`.
     Fluent(String),
     /// A file to which messages are appended.
@@ -67,6 +69,8 @@ pub(crate) enum ExportError {
     Http(ureq::Error),
     #[error("the response status is {0}")]
     Status(StatusCode),
+    #[error("{:?}: {}", .0.code(), .0.message())]
+    Grpc(tonic::Status),
     #[error("the receiver has rejected {0} of the spans or log records")]
     PartialSuccess(i64),
 }
@@ -81,6 +85,7 @@ impl fmt::Display for ExportTransport {
                 http.url.scheme(),
                 &http.url[Position::BeforeHost..Position::AfterPath]
             ),
+            Self::Grpc(grpc) => f.write_str(&grpc.url.origin().ascii_serialization()),
             Self::Fluent(address) => f.write_str(address),
             Self::File(path) => path.display().fmt(f),
         }
@@ -96,14 +101,18 @@ impl fmt::Debug for ExportTransport {
 impl ExportTransport {
     /// Initializes the client early, because the first message often comes just before exit.
     pub(crate) fn prepare(&self) {
-        if let Self::Http(http) = self {
-            http.agent();
+        match self {
+            Self::Http(http) => _ = http.agent(),
+            // `send` reports the error.
+            Self::Grpc(grpc) => _ = grpc.client(),
+            Self::Fluent(_) | Self::File(_) => {}
         }
     }
 
     pub(crate) fn send(&self, message: &ExportMessage) -> Result<(), AttemptError<ExportError>> {
         match self {
             Self::Http(http) => http.send(message),
+            Self::Grpc(grpc) => grpc.send(&message.body),
             Self::Fluent(address) => forward(address, message)
                 .map_err(ExportError::Io)
                 .map_err(AttemptError::transient),

@@ -174,6 +174,10 @@ pub(crate) struct StageTelemetry {
     #[serde(default)]
     pub pruned: u64,
     pub busy_ms: u64,
+    /// The start of its activity since the start of the run, and its duration, in milliseconds.
+    /// `None` if it never started.
+    #[serde(default)]
+    pub active: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -195,8 +199,9 @@ impl CheckTelemetry {
 }
 
 impl StageTelemetry {
-    fn of(stage: &StageRecord, pipeline: &Pipeline) -> Self {
+    fn of(stage: &StageRecord, record: &RunRecord, pipeline: &Pipeline) -> Self {
         let binding = contract(pipeline, &stage.name);
+        let span = record.timeline.iter().find(|span| span.stage == stage.name);
         Self {
             name: stage.name.clone(),
             contract: binding
@@ -211,6 +216,7 @@ impl StageTelemetry {
             filtered: stage.filtered_rows(),
             pruned: stage.pruned,
             busy_ms: stage.busy_ms,
+            active: span.map(|span| (span.start_ms, span.duration_ms)),
         }
     }
 
@@ -419,7 +425,7 @@ impl WorkSummary {
             stages: record
                 .stages
                 .iter()
-                .map(|stage| StageTelemetry::of(stage, pipeline))
+                .map(|stage| StageTelemetry::of(stage, record, pipeline))
                 .collect(),
             checks: checks.collect(),
             stream: record.stream.as_ref().map(StreamTelemetry::of),

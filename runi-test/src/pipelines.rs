@@ -81,6 +81,7 @@ pub(crate) fn sink(
         deletion_vectors: false,
         time_travel: None,
         metadata: false,
+        record_lineage: false,
         contract: None,
         columns,
         origin: SourceOrigin::default(),

@@ -1,7 +1,7 @@
 //! The pages that only a cluster has.
 
 use super::parts::{badge, count, sentence, table, text, with_query};
-use super::{PageContext, PageName};
+use super::{PageContext, PageName, Refresh};
 use maud::{Markup, html};
 use runi_api::v1::{Agent, Resources, Server, Status};
 
@@ -50,7 +50,7 @@ pub fn herds(site: &PageContext<'_>, herds: &[HerdRow]) -> String {
         @if herds.is_empty() { p { (sentence("You cannot `read:runs` in any herd, or no workspace is applied yet.")) } }
         @else { (table("Herds", ["Herd", "Roles", "#Running", "#Waiting", "#Cores", "#Memory"], herds.iter().map(row))) }
     };
-    site.page(PageName::Herds, "Herds", &content)
+    site.page(PageName::Herds, "Herds", Refresh::Slow, &content)
 }
 
 /// Renders the list of agents and servers.
@@ -103,5 +103,5 @@ pub fn nodes(site: &PageContext<'_>, status: &Status) -> String {
         h2 { "Store the state" }
         (table("Servers", ["Node", "State", "Address"], status.servers.iter().map(server)))
     };
-    site.page(PageName::Nodes, "Nodes", &content)
+    site.page(PageName::Nodes, "Nodes", Refresh::Slow, &content)
 }

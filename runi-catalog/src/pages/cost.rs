@@ -1,7 +1,7 @@
 //! The monthly cost page.
 
 use super::parts::{sentence, table, text, with_query};
-use super::{PageContext, PageName};
+use super::{PageContext, PageName, Refresh};
 use crate::summary::sum;
 use chrono::NaiveDate;
 use maud::{Markup, html};
@@ -111,7 +111,7 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
             (table("Budgets", ["Herd", "State", "#Spent", "#Warns at", "#Stops at"], report.budgets.iter().map(budget)))
         }
     };
-    site.page(PageName::Cost, "Cost", &content)
+    site.page(PageName::Cost, "Cost", Refresh::Never, &content)
 }
 
 fn budget_row(budget: &Budget, money: impl Fn(f64) -> String) -> [Markup; 5] {

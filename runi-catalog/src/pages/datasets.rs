@@ -1,22 +1,14 @@
 //! The index page: all datasets, least healthy first.
 
 use super::parts::{ago, badge, sentence, table, text, with_query};
-use super::{PageContext, PageName, parameter};
-use crate::catalog::{Catalog, Dataset};
-use crate::health::{Health, RunOutcomes};
+use super::{PageContext, PageName, Refresh, parameter};
+use crate::catalog::Dataset;
+use crate::status::{DatasetRow, Health};
 use maud::{Markup, html};
 use runi_model::text::{number, plural};
 
 /// The page size when pages are served dynamically.
 const PAGE: usize = 100;
-
-/// A dataset and its latest run results.
-#[derive(Clone, Copy)]
-pub struct DatasetRow<'a> {
-    pub catalog: &'a Catalog,
-    pub dataset: &'a Dataset,
-    pub outcome: &'a RunOutcomes,
-}
 
 impl DatasetRow<'_> {
     /// The lowercase text that a search matches against.
@@ -50,8 +42,7 @@ pub(super) fn contract(dataset: &Dataset) -> Markup {
 }
 
 /// Renders the dataset list. `query` accepts the parameters `find`, `herd`, `health` and `page`.
-#[must_use]
-pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) -> String {
+pub(super) fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) -> String {
     let [find, herd, wanted, page] =
         ["find", "herd", "health", "page"].map(|name| parameter(query, name));
     let words: Vec<String> = find
@@ -66,32 +57,23 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
         }
     };
     // Quarantines have their own page. Listing them here would show each problem twice.
-    let listed = rows.iter().filter(|row| {
-        row.dataset
-            .writer
-            .as_ref()
-            .is_none_or(|writer| !writer.is_quarantine)
-    });
+    let listed = rows.iter().filter(|row| !row.dataset.is_quarantine());
     let listed = listed.filter(|row| herd.is_empty() || row.dataset.herd == herd);
-    let mut found: Vec<_> = listed
-        .filter(is_found)
-        .map(|row| (Health::of(row.dataset, row.outcome, site.now), row))
-        .collect();
+    let mut found: Vec<_> = listed.filter(is_found).collect();
     let counts = Health::ALL.map(|one| {
+        let rows = found.iter().filter(|row| row.status.health == one);
+        (one, rows.count() as u64)
+    });
+    found.retain(|row| wanted.is_empty() || row.status.health.as_str() == wanted);
+    found.sort_by_key(|row| {
         (
-            one,
-            found
-                .iter()
-                .filter(|((health, _), _)| *health == one)
-                .count() as u64,
+            row.status.health,
+            &row.dataset.location,
+            &row.catalog.environment,
         )
     });
-    found.retain(|((health, _), _)| wanted.is_empty() || health.names().0 == wanted);
-    found.sort_by_key(|((health, _), row)| {
-        (*health, &row.dataset.location, &row.catalog.environment)
-    });
 
-    let size = if site.viewer.is_some() {
+    let size = if site.is_served() {
         PAGE
     } else {
         found.len().max(1)
@@ -110,14 +92,15 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
             ],
         )
     };
-    let cells = shown().map(|((status, reason), row)| {
-        let DatasetRow { catalog, dataset, outcome } = row;
+    let cells = shown().map(|row| {
+        let DatasetRow { catalog, dataset, outcome, status, .. } = row;
+        let reason = row.reason(site.allows);
         [
             html! {
-                a href=(PageName::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.location) }
-                @if site.viewer.is_some() { small { (dataset.herd) " · " (catalog.environment) } }
+                a href=(PageName::Dataset(&dataset.id).file()) data-words=[(!site.is_served()).then(|| row.words())] { (dataset.location) }
+                @if site.is_cluster() { small { (dataset.herd) " · " (catalog.environment) } }
             },
-            html! { (badge(status.names())) @if !reason.is_empty() { small { (sentence(reason)) } } },
+            html! { (badge(status.health.names())) @if !reason.is_empty() { small { (sentence(&reason)) } } },
             outcome.published.map(|published| ago(site, published)).unwrap_or_default(),
             contract(dataset),
             text(dataset.owner()),
@@ -126,20 +109,20 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
     let content = html! {
         ul.counts aria-label="Datasets by health" { @for (one, count) in counts { @if count > 0 { li.(one.names().0) {
             @let (name, label) = one.names();
-            @if site.viewer.is_some() {
+            @if site.is_served() {
                 @let is_chosen = wanted == name;
                 a href=(link(if is_chosen { "" } else { name }, "")) aria-current=[is_chosen.then_some("true")] {
                     b { (number(count)) } " " (label)
                 }
             } @else { span { b { (number(count)) } " " (label) } }
         } } } }
-        form role="search" action=(PageName::Datasets.file()) data-filter[site.viewer.is_none()] hidden[site.viewer.is_none()] {
+        form role="search" action=(PageName::Datasets.file()) data-filter[!site.is_served()] hidden[!site.is_served()] {
             label for="find" { "Find a dataset, a column or an owner" }
             input #find name="find" type="search" value=(find);
             button { "Find" }
         }
         p #found role="status" { (plural(found.len() as u64, "dataset")) @if !herd.is_empty() { " of the herd " code { (herd) } } }
-        @if rows.is_empty() && site.viewer.is_some() {
+        @if rows.is_empty() && site.is_cluster() {
             p { (sentence("No scenario of your herds is applied yet, or you cannot \
                  `read:catalog`. `runi apply` sends a workspace to the cluster.")) }
         } @else if !found.is_empty() {
@@ -151,5 +134,5 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
             @if page < pages { a rel="next" href=(link(&wanted, &(page + 1).to_string())) { "Next" } }
         } }
     };
-    site.page(PageName::Datasets, "Datasets", &content)
+    site.page(PageName::Datasets, "Datasets", Refresh::Slow, &content)
 }

@@ -44,7 +44,7 @@ struct LineageLayer<N> {
 }
 
 /// Truncates a label at its start, because the end of a path is more informative.
-fn truncate_label(text: &str) -> String {
+pub(super) fn truncate_label(text: &str) -> String {
     match text.chars().count().checked_sub(CHARACTERS) {
         None | Some(0) => text.to_owned(),
         Some(excess) => std::iter::once('…')
@@ -161,7 +161,7 @@ fn drawing<N: Copy + Ord>(
     };
 
     // The lists carry the same information, so hide the graph from screen readers and the keyboard.
-    html! { svg.lineage aria-hidden="true" width=(width) viewBox={ "0 0 " (width) " " (height) } {
+    html! { svg.lineage.around aria-hidden="true" width=(width) viewBox={ "0 0 " (width) " " (height) } {
         @for line in lines.into_iter().filter(|(from, to)| to.0 == from.0 + STEP_X) { path d=(path(line)) {} }
         @for (node, (x, y)) in &corners { g.center[*node == center] transform={ "translate(" (x) " " (y) ")" } { @match label(*node) {
             Some(label) => a.(label.class) href=(label.link) tabindex="-1" {

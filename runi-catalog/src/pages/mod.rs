@@ -1,27 +1,38 @@
-//! Renders the dashboard's HTML pages. They work without JavaScript, and use relative links within
-//! one directory, so they also work as static files.
+//! Renders the dashboard's HTML pages. They use relative links within one directory, so they also
+//! work as static files. Scripts only add live updates and navigation in the graph.
 
+mod charts;
 mod cluster;
 mod cost;
 mod dataset;
 mod datasets;
-mod files;
+mod forms;
+mod graph;
+mod intervals;
 mod lineage;
 mod parts;
+mod plans;
+mod run;
 mod runs;
 
 pub use cluster::{HerdRow, herds, nodes};
 pub use cost::cost;
-pub use dataset::{DatasetHistory, columns, dataset};
-pub use datasets::{DatasetRow, datasets};
-pub use files::write_all;
-pub use runs::{quarantine, run, runs};
+pub use dataset::{DatasetHistory, PauseState, dataset};
+pub use plans::{PendingPlan, plans};
+pub use run::{LogTail, RunDetails, run};
+pub use runs::{RunFilter, runs};
 
+use crate::status::{Allows, DatasetRow, RatedCatalog};
 use crate::web::POLICY;
-use crate::{Catalog, Dataset};
 use maud::{DOCTYPE, Markup, html};
 use parts::{sentence, time};
+use runi_lang::workspace::Permission;
 use std::time::SystemTime;
+
+/// The number of runs that the page of a dataset needs.
+pub const RUNS_IN_CHARTS: usize = 60;
+/// A larger graph is only shown by group.
+pub(crate) const MAX_GRAPH_NODES: usize = 2000;
 
 /// A static file that the pages load.
 pub struct Asset {
@@ -31,7 +42,7 @@ pub struct Asset {
     pub text: &'static str,
 }
 
-pub const ASSETS: [Asset; 2] = [
+pub const ASSETS: [Asset; 3] = [
     Asset {
         name: "runi.css",
         kind: "text/css; charset=utf-8",
@@ -42,6 +53,11 @@ pub const ASSETS: [Asset; 2] = [
         kind: "text/javascript; charset=utf-8",
         text: include_str!("runi.js"),
     },
+    Asset {
+        name: "graph.js",
+        kind: "text/javascript; charset=utf-8",
+        text: include_str!("graph.js"),
+    },
 ];
 
 /// The name of a page. Datasets and runs are named by their ids.
@@ -50,6 +66,12 @@ pub enum PageName<'a> {
     Datasets,
     Dataset(&'a str),
     Columns(&'a str),
+    /// The lineage of a catalog or of one group. An empty id means the first catalog.
+    Graph(&'a str),
+    /// The lineage between the groups of a catalog.
+    Groups(&'a str),
+    Intervals,
+    Plans,
     Runs,
     Run(&'a str),
     Quarantine,
@@ -76,6 +98,10 @@ impl<'a> PageName<'a> {
 
         Some(match stem.split_once('-').unwrap_or((stem, "")) {
             ("index", "") => Self::Datasets,
+            ("graph", id) if id.is_empty() || is_id(id) => Self::Graph(id),
+            ("groups", id) if is_id(id) => Self::Groups(id),
+            ("intervals", "") => Self::Intervals,
+            ("plans", "") => Self::Plans,
             ("runs", "") => Self::Runs,
             ("quarantine", "") => Self::Quarantine,
             ("herds", "") => Self::Herds,
@@ -94,6 +120,11 @@ impl<'a> PageName<'a> {
             Self::Datasets => "index.html".to_owned(),
             Self::Dataset(id) => format!("dataset-{id}.html"),
             Self::Columns(id) => format!("columns-{id}.html"),
+            Self::Graph("") => "graph.html".to_owned(),
+            Self::Graph(id) => format!("graph-{id}.html"),
+            Self::Groups(id) => format!("groups-{id}.html"),
+            Self::Intervals => "intervals.html".to_owned(),
+            Self::Plans => "plans.html".to_owned(),
             Self::Runs => "runs.html".to_owned(),
             Self::Run(id) => format!("run-{id}.html"),
             Self::Quarantine => "quarantine.html".to_owned(),
@@ -104,32 +135,96 @@ impl<'a> PageName<'a> {
     }
 }
 
-/// The menu entries. Static pages have only the first three.
-const MENU: [(PageName<'static>, &str); 6] = [
+/// The menu entries that every dashboard has, and those of a cluster.
+const MENU: [(PageName<'static>, &str); 5] = [
     (PageName::Datasets, "Datasets"),
+    (PageName::Graph(""), "Lineage"),
+    (PageName::Intervals, "Intervals"),
     (PageName::Runs, "Runs"),
     (PageName::Quarantine, "Quarantine"),
+];
+const CLUSTER_MENU: [(PageName<'static>, &str); 4] = [
+    (PageName::Plans, "Plans"),
     (PageName::Herds, "Herds"),
     (PageName::Nodes, "Nodes"),
     (PageName::Cost, "Cost"),
 ];
 
+/// How the pages reach a browser.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hosting<'a> {
+    /// Static files, which can neither answer queries nor change.
+    Files,
+    /// `runi dashboard` in a workspace. `problem` says why the pages may be out of date.
+    Local {
+        problem: Option<&'a str>,
+    },
+    Cluster {
+        account: &'a str,
+    },
+}
+
 /// The context in which pages are rendered.
 #[derive(Clone, Copy)]
 pub struct PageContext<'a> {
-    /// The signed-in account. `None` for static files, which cannot handle queries.
-    pub viewer: Option<&'a str>,
+    pub hosting: Hosting<'a>,
     pub now: SystemTime,
-    /// Whether the viewer may see the datasets of a herd.
-    pub shows: &'a dyn Fn(&Catalog, &Dataset) -> bool,
+    pub allows: Allows<'a>,
+}
+
+/// How often an open page reloads its content.
+#[derive(Debug, Clone, Copy)]
+enum Refresh {
+    Never,
+    Slow,
+    /// For a page that shows an active run.
+    Fast,
+}
+
+impl Refresh {
+    fn fast_if(is_active: bool) -> Self {
+        if is_active { Self::Fast } else { Self::Slow }
+    }
+
+    fn seconds(self) -> Option<u32> {
+        match self {
+            Self::Never => None,
+            Self::Slow => Some(4),
+            Self::Fast => Some(1),
+        }
+    }
 }
 
 impl PageContext<'_> {
+    fn is_served(&self) -> bool {
+        self.hosting != Hosting::Files
+    }
+
+    fn is_cluster(&self) -> bool {
+        matches!(self.hosting, Hosting::Cluster { .. })
+    }
+
+    fn shows(&self, row: &DatasetRow<'_>) -> bool {
+        row.allows(self.allows, Permission::ReadCatalog)
+    }
+
+    fn shows_runs(&self, row: &DatasetRow<'_>) -> bool {
+        row.allows(self.allows, Permission::ReadRuns)
+    }
+
     /// Wraps content in the page layout. `section` is the active menu entry.
-    fn page(&self, section: PageName<'_>, title: &str, content: &Markup) -> String {
+    fn page(
+        &self,
+        section: PageName<'_>,
+        title: &str,
+        refresh: Refresh,
+        content: &Markup,
+    ) -> String {
         let menu = MENU
             .iter()
-            .take(if self.viewer.is_some() { MENU.len() } else { 3 });
+            .chain(CLUSTER_MENU.iter().filter(|_| self.is_cluster()));
+        let refresh = refresh.seconds().filter(|_| self.is_served());
+
         let body = html! {
             a.skip href="#content" { "Skip to the content" }
             header {
@@ -137,11 +232,18 @@ impl PageContext<'_> {
                 nav aria-label="Sections" { ul { @for (name, label) in menu {
                     li { a href=(name.file()) aria-current=[(*name == section).then_some("true")] { (label) } }
                 } } }
+                @if refresh.is_some() { p #connection.badge.failed role="alert" hidden {} }
             }
-            main #content { h1 { (title) } (content) }
+            main #content data-refresh=[refresh] {
+                h1 { (title) }
+                @if let Hosting::Local { problem: Some(problem) } = self.hosting {
+                    p.verdict.warning { (sentence(problem)) }
+                }
+                (content)
+            }
             footer {
                 "As of " (time(self.now))
-                @if let Some(viewer) = self.viewer { ", for " a href=(SIGN_IN) { (viewer) } }
+                @if let Hosting::Cluster { account } = self.hosting { ", for " a href=(SIGN_IN) { (account) } }
             }
         };
         document(title, &body)
@@ -150,8 +252,55 @@ impl PageContext<'_> {
     /// Renders a page with only a message, such as that a dataset does not exist.
     #[must_use]
     pub fn message(&self, title: &str, text: &str) -> String {
-        self.page(PageName::Run(""), title, &html! { p { (sentence(text)) } })
+        self.page(
+            PageName::Run(""),
+            title,
+            Refresh::Never,
+            &html! { p { (sentence(text)) } },
+        )
     }
+}
+
+/// Renders a page that needs nothing but the catalogs. `None` for other pages, and for an id that
+/// does not exist or that the viewer may not see.
+#[must_use]
+pub fn of_catalogs(
+    site: &PageContext<'_>,
+    name: PageName<'_>,
+    query: &str,
+    catalogs: &[RatedCatalog],
+) -> Option<String> {
+    let rows = || -> Vec<DatasetRow<'_>> {
+        let all = catalogs.iter().flat_map(RatedCatalog::rows);
+        all.filter(|row| site.shows(row)).collect()
+    };
+
+    match name {
+        PageName::Datasets => Some(datasets::datasets(site, &rows(), query)),
+        PageName::Quarantine => Some(runs::quarantine(site, &rows())),
+        PageName::Intervals => Some(intervals::overview(site, &rows(), query)),
+        PageName::Graph(id) => graph::datasets(site, catalogs, id),
+        PageName::Groups(id) => graph::groups(site, catalogs, id),
+        PageName::Columns(id) => {
+            let row = catalogs.iter().find_map(|rated| rated.find(id))?;
+            site.shows(&row).then(|| dataset::columns(site, row))
+        }
+        _ => None,
+    }
+}
+
+/// The file names of the pages that describe a catalog and its datasets.
+pub(crate) fn catalog_files(site: &PageContext<'_>, rated: &RatedCatalog) -> Vec<String> {
+    let lists = [
+        PageName::Datasets,
+        PageName::Intervals,
+        PageName::Quarantine,
+    ];
+    let ids = rated.catalog.datasets.iter().map(|dataset| &dataset.id);
+    let of_datasets = ids.flat_map(|id| [PageName::Dataset(id), PageName::Columns(id)]);
+
+    let files = lists.into_iter().chain(of_datasets).map(PageName::file);
+    files.chain(graph::files(site, rated)).collect()
 }
 
 /// The file name of the sign-in page.
@@ -169,6 +318,7 @@ fn document(title: &str, body: &Markup) -> String {
                 link rel="icon" href="data:,";
                 link rel="stylesheet" href="runi.css";
                 script src="runi.js" defer {}
+                script src="graph.js" defer {}
             }
             body { (body) }
         }
@@ -185,6 +335,17 @@ pub fn notice(title: &str, text: &str) -> String {
     )
 }
 
+/// Renders the error of an action, with a link `back` to the page of its form.
+#[must_use]
+pub fn action_failed(text: &str, back: &str) -> String {
+    let body = html! { main.narrow {
+        h1 { "The request failed" }
+        p.verdict.failed role="alert" { (sentence(text)) }
+        p { a href=(back) { "Go back" } }
+    } };
+    document("The request failed", &body)
+}
+
 /// Renders the sign-in form. `problem` is why the last token was rejected; `is_signed_in` adds a
 /// sign-out button.
 #[must_use]
@@ -192,8 +353,9 @@ pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
     let body = html! { main.narrow {
         h1 { "Sign in to Runi" }
         @if let Some(problem) = problem { p.verdict.failed role="alert" { (sentence(problem)) } }
-        p { (sentence("`runi cluster auth token --for 8h` prints a token that can only read. \
-             `runi dashboard` needs none.")) }
+        p { (sentence("`runi cluster auth token --for 8h` prints a read-only token. To use the \
+             actions too, add `--can read --can start:runs --can cancel:runs --can pause:schedules \
+             --can approve:plans`. `runi dashboard` needs no token.")) }
         form method="post" action=(SIGN_IN) {
             label for="token" { "Token" }
             input #token name="token" type="password" autocomplete="off" required;

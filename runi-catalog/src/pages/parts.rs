@@ -22,7 +22,7 @@ pub(super) fn sentence(text: &str) -> Markup {
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
 }
 
-/// Renders a timestamp such as `2026-01-05 06:00 UTC`.
+/// Renders a timestamp such as `2026-01-05 06:00:12 UTC`.
 pub(super) fn time(at: SystemTime) -> Markup {
     let seconds = at
         .duration_since(UNIX_EPOCH)
@@ -31,7 +31,7 @@ pub(super) fn time(at: SystemTime) -> Markup {
     let Some(at) = seconds.and_then(|seconds| DateTime::from_timestamp(seconds, 0)) else {
         return html! {};
     };
-    html! { time datetime=(at.to_rfc3339_opts(SecondsFormat::Secs, true)) { (at.format("%Y-%m-%d %H:%M UTC")) } }
+    html! { time datetime=(at.to_rfc3339_opts(SecondsFormat::Secs, true)) { (at.format("%Y-%m-%d %H:%M:%S UTC")) } }
 }
 
 pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
@@ -43,7 +43,7 @@ pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
 /// Renders a relative time such as `5m ago`. Static files get the absolute time, because they are
 /// read later.
 pub(super) fn ago(site: &PageContext<'_>, at: SystemTime) -> Markup {
-    if site.viewer.is_none() {
+    if !site.is_served() {
         return time(at);
     }
     html! { (age(site.now.duration_since(at).unwrap_or_default().as_secs())) " ago" }
@@ -54,15 +54,30 @@ pub(super) fn badge((class, label): (&str, &str)) -> Markup {
     html! { span.badge.(class) { (label) } }
 }
 
-pub(super) fn state(state: State) -> Markup {
-    badge(match state {
+/// The CSS class and the label of a run's state.
+pub(super) fn state_names(state: State) -> (&'static str, &'static str) {
+    match state {
         State::Succeeded => ("good", "Succeeded"),
         State::Failed => ("failed", "Failed"),
-        State::Skipped => ("stale", "Skipped"),
+        State::Skipped => ("upstream", "Skipped"),
         State::Cancelled => ("empty", "Cancelled"),
         State::Running => ("input", "Running"),
         State::Waiting | State::Unspecified => ("empty", "Waiting"),
-    })
+    }
+}
+
+pub(super) fn state(state: State) -> Markup {
+    badge(state_names(state))
+}
+
+/// Renders preformatted text that scrolls. It can have the focus, so that a keyboard can scroll it.
+pub(super) fn listing(label: &str, content: &Markup) -> Markup {
+    html! { pre.listing tabindex="0" role="group" aria-label=(label) { code { (content) } } }
+}
+
+/// Explains the colors of a drawing, given as CSS classes with their labels.
+pub(super) fn legend<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+    html! { ul.legend aria-label="Legend" { @for (class, label) in entries { li.(class) { (label) } } } }
 }
 
 /// Renders a table. A leading `#` marks a numeric column. On small screens, each row becomes a

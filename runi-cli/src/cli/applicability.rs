@@ -98,7 +98,6 @@ const CONDITIONAL_FLAGS: &[(&str, &[&str], Condition)] = &[
     ("contract gen", &["--check", "--force"], WithoutValue("--out", "-")),
     ("contract gen", &["--env"], With(&["--connection", "--sink"])),
     ("contract validate", &["--env", "--var", "--null"], With(&["--data"])),
-    ("dashboard", &["--env", "--var"], With(&["--out"])),
     ("diff", &["--blob-url"], WithValue("--format", &["markdown"])),
     ("docs", &["--format"], With(&["WORD"])),
     ("explain", &["CODE"], Without("--list")),

@@ -7,18 +7,24 @@ use crate::intervals::print_notice;
 use crate::render::status::interval_range;
 use crate::render::text::{number, plural, table};
 use crate::shell::Shell;
+use crate::status::{FollowedLog, InspectedWorkspace};
 use crate::workspace;
 use clap::Args;
+use runi_catalog::{Health, RatedCatalog};
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillNotice, Runner, RunnerRequest, ScenarioPlan};
 use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, Status};
+use runi_lang::workspace::MissingRequirements;
 use runi_model::ir::Pipeline;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Accepts the same selectors as `runi run`. A dataset is fresh, stale, missing or failed. With \
-`@interval`, this is the status of the first interval that needs a run.
+`@interval`, this is the status of the first interval that needs a run. Its health also \
+considers failed and missing intervals, upstream datasets, freshness and quality, as on the \
+dashboard.
 
 Examples:
   runi ls
@@ -44,6 +50,18 @@ struct ListedDataset {
     status: &'static str,
     reason: Option<String>,
     intervals: Vec<IntervalSpan>,
+    health: DatasetHealth,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct DatasetHealth {
+    status: &'static str,
+    reason: Option<String>,
+    /// The location of the upstream dataset where the problem starts.
+    root_cause: Option<String>,
+    /// Whether the reason says more than that of the dataset's own status.
+    #[serde(skip)]
+    is_informative: bool,
 }
 
 pub(super) fn exec(
@@ -62,6 +80,15 @@ pub(super) fn exec(
     };
     let plans = Runner::new(&pipelines, &options, &request)?.preview();
 
+    let inspected = if selectors.is_empty() {
+        InspectedWorkspace::of_plans(&workspace, &pipelines, &plans, &options)
+    } else {
+        with_upstream(&pipelines, global)?
+    };
+    let log = FollowedLog::open(&root, &workspace.environment().name)?;
+    let rated = inspected.rate(&log);
+    let mut health = health_by_sink(&rated);
+
     // One unreachable database must not hide the other datasets.
     let mut exit = Exit::Ok;
     let mut datasets = Vec::new();
@@ -74,6 +101,11 @@ pub(super) fn exec(
                 shell.error(&error.hint(hint));
             }
         }
+    }
+
+    for dataset in &mut datasets {
+        let sink = (dataset.writer.clone(), dataset.summary.name.clone());
+        dataset.health = health.remove(&sink).unwrap_or_default();
     }
 
     if args.format == DataFormat::Json {
@@ -90,6 +122,44 @@ pub(super) fn exec(
         }
     }
     Ok(exit)
+}
+
+/// Inspects the selected scenarios and those upstream, where a root cause may be.
+fn with_upstream(
+    selected: &[Pipeline],
+    global: &GlobalArgs,
+) -> Result<InspectedWorkspace, CommandError> {
+    let selectors: Vec<String> = selected.iter().map(|it| format!("+{}", it.slug)).collect();
+    let (workspace, report) = workspace::check(global)?;
+    let runnable = workspace.runnable(
+        &*workspace::engine(),
+        &report,
+        &selectors,
+        MissingRequirements::Allow,
+    )?;
+
+    let pipelines = &runnable.pipelines;
+    let options = workspace::run_options(global, &workspace, &workspace::root(global)?, pipelines);
+    InspectedWorkspace::read(&workspace, pipelines, &options)
+}
+
+/// The health of each output, by the slug of its scenario and the name of its sink.
+fn health_by_sink(rated: &RatedCatalog) -> BTreeMap<(String, String), DatasetHealth> {
+    let entries = rated.rows().filter_map(|row| {
+        let writer = row.dataset.writer.as_ref()?;
+        let root_cause = row.root_cause().map(|root| root.dataset.location.clone());
+        let has_anomaly = row.outcome.last.iter().any(|run| !run.anomalies.is_empty());
+
+        let health = DatasetHealth {
+            status: row.status.health.as_str(),
+            reason: Some(row.reason(&|_, _, _| true)).filter(|reason| !reason.is_empty()),
+            is_informative: !writer.is_quarantine
+                && (root_cause.is_some() || has_anomaly || row.status.health <= Health::Missing),
+            root_cause,
+        };
+        Some(((writer.scenario.clone(), writer.sink.clone()), health))
+    });
+    entries.collect()
 }
 
 fn list(
@@ -121,6 +191,7 @@ fn list(
         status: status.as_str(),
         reason: reason.clone(),
         intervals: intervals.clone(),
+        health: DatasetHealth::default(),
     });
     Ok(listed.collect())
 }
@@ -131,18 +202,21 @@ fn to_text(datasets: &[ListedDataset]) -> String {
         let older_code = summary
             .has_rows_of_older_code
             .then_some("has rows of older code");
-        let notes: Vec<&str> = dataset
-            .reason
-            .as_deref()
-            .into_iter()
-            .chain(older_code)
-            .collect();
+        let health = &dataset.health;
+        let reason = match &health.reason {
+            Some(reason) if health.is_informative || dataset.reason.is_none() => {
+                reason.lines().next()
+            }
+            _ => dataset.reason.as_deref(),
+        };
+        let notes: Vec<&str> = reason.into_iter().chain(older_code).collect();
 
         vec![
             summary.name.clone(),
             summary.location.clone(),
             dataset.writer.clone(),
             dataset.status.to_owned(),
+            health.status.to_owned(),
             summary.rows.map(number).unwrap_or_default(),
             describe_intervals(&dataset.intervals),
             notes.join("; "),
@@ -154,12 +228,13 @@ fn to_text(datasets: &[ListedDataset]) -> String {
         "location",
         "writer",
         "status",
+        "health",
         "rows",
         "intervals",
         "notes",
     ];
     let rows: Vec<Vec<String>> = datasets.iter().map(row).collect();
-    table(&header, &[false, false, false, false, true], &rows)
+    table(&header, &[false, false, false, false, false, true], &rows)
 }
 
 /// Such as `2026-01-01 to 2026-01-31, 2 gaps`.

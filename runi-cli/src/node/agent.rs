@@ -6,6 +6,7 @@ use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
 use crate::shell::{Shell, StatusTone};
+use crate::telemetry;
 use runi_agent::{Agent, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
@@ -14,6 +15,7 @@ use runi_cluster::{
 };
 use runi_model::data_directory::{DataDirectory, DirectoryScope};
 use runi_model::path::normalized;
+use runi_telemetry::Telemetry;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -151,6 +153,7 @@ impl NodeArgs {
         connector: StoredServers,
         servers: &[String],
         data: Vec<DataDirectory>,
+        telemetry: &Arc<Telemetry>,
         shell: &Shell,
     ) -> Result<Arc<Agent>, CommandError> {
         for DataDirectory { scope, path, .. } in &data {
@@ -185,6 +188,7 @@ impl NodeArgs {
             capacity: capacity(),
             executor_address,
             engine: crate::workspace::engine,
+            telemetry: Arc::clone(telemetry),
         };
 
         let agent = Agent::new(options, Box::new(connector), servers)
@@ -345,7 +349,9 @@ pub(crate) fn run_agent(
             directory: directory.clone(),
             is_server: false,
         };
-        let agent = node.start(connector, &servers, node.data_directories(global)?, shell)?;
+        let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
+        let data = node.data_directories(global)?;
+        let agent = node.start(connector, &servers, data, &exports, shell)?;
 
         shell.status(
             StatusTone::Good,
@@ -356,7 +362,11 @@ pub(crate) fn run_agent(
                 servers.join(", ")
             ),
         );
-        serve(agent, &directory, shell).await?;
+        tokio::select! {
+            served = serve(agent, &directory, shell) => served?,
+            () = telemetry::report_drops(&exports, shell) => {}
+        }
+        telemetry::close(&exports, shell);
         Ok(Exit::Ok)
     })
 }

@@ -92,7 +92,7 @@ pub(crate) fn run_server(
             directory: directory.clone(),
             is_server: true,
         };
-        let agent = node.start(connector, &server.servers(), data, shell)?;
+        let agent = node.start(connector, &server.servers(), data, &exports, shell)?;
         server.enable_deployments(directory.join("builds"), launcher(Arc::clone(&agent)));
         if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");

@@ -10,6 +10,7 @@ use runi_api::v1::{
     Dataset, DatasetDetails, Demand, Following, Plan, Run, RunSummary, Scenario, Schedule,
     SliceUsage, Usage,
 };
+use runi_catalog::IntervalRange;
 use std::time::{Duration, SystemTime};
 
 /// The state of a run in lower case, such as `running`.
@@ -106,6 +107,16 @@ pub(crate) fn scenarios(scenarios: &[Scenario]) -> String {
             ),
             None => ("-".to_owned(), "-".to_owned(), String::new()),
         };
+        let missing = scenario
+            .missing_intervals
+            .iter()
+            .filter_map(IntervalRange::from_api);
+        let reason = match IntervalRange::describe(&missing.collect::<Vec<_>>()) {
+            missing if missing.is_empty() => reason,
+            missing if reason.is_empty() => format!("missing: {missing}"),
+            missing => format!("missing: {missing}; {reason}"),
+        };
+
         vec![
             scenario.workspace.clone(),
             scenario.environment.clone(),
@@ -205,6 +216,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
             contract,
             contract_version,
             last_success,
+            status,
             ..
         } = dataset.clone();
         let contract = if contract.is_empty() {
@@ -224,6 +236,11 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
         [herd, environment, location, contract, scenario]
             .into_iter()
             .chain(last.unwrap_or_else(|| ["-"; 3].map(str::to_owned)))
+            .chain(
+                status
+                    .into_iter()
+                    .flat_map(|it| [it.health, it.reason.replace('\n', " ")]),
+            )
             .collect()
     };
 
@@ -238,6 +255,8 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
             "age",
             "rows",
             "quarantined",
+            "health",
+            "why",
         ],
         &[false, false, false, false, false, false, true, true],
         &rows,

@@ -21,6 +21,7 @@ mod environments;
 #[cfg(target_os = "linux")]
 mod executors;
 mod gitops;
+mod health;
 #[cfg(target_os = "linux")]
 mod jobs;
 #[cfg(target_os = "linux")]

@@ -343,6 +343,9 @@ fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsSt
     {
         runi(&["build"]);
     }
+    if example.contains(" --row ") {
+        runi(&["run"]);
+    }
     if example == "runi artifact verify out/orders.parquet" {
         // The uncommitted change excludes too many rows.
         git(

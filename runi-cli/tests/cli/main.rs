@@ -43,6 +43,7 @@ mod freshness;
 #[cfg(feature = "import-go")]
 mod generate;
 mod goldens;
+mod health;
 mod help;
 mod https;
 mod init_from;
@@ -71,6 +72,7 @@ mod properties;
 mod publish;
 mod pushdown;
 mod query_errors;
+mod record_lineage;
 mod references;
 mod registry;
 mod repl;

@@ -9,6 +9,7 @@ use crate::store::BarnError;
 use crate::store::keys::HerdId;
 use runi_lang::workspace::Permission;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -166,6 +167,19 @@ pub(crate) struct AccessSnapshot {
 impl AccessSnapshot {
     pub(crate) fn allows(&self, permission: Permission, herd: &HerdId) -> bool {
         decide(&self.caller, permission, herd, self.herds.get(herd)).is_ok()
+    }
+
+    /// As [`Self::allows`] for the name and the environment of a herd. It remembers its decisions,
+    /// for callers that ask about each of many datasets.
+    pub(crate) fn memoized(&self) -> impl Fn(Permission, &str, &str) -> bool {
+        let decisions = RefCell::new(BTreeMap::new());
+        move |permission, herd, environment| {
+            let mut decisions = decisions.borrow_mut();
+            let key = (permission, HerdId::new(herd, environment));
+            *decisions
+                .entry(key)
+                .or_insert_with_key(|(_, herd)| self.allows(permission, herd))
+        }
     }
 
     /// The deployed herds in which the caller has `permission`.

@@ -76,6 +76,8 @@ struct CacheEntries {
     sources: BTreeMap<String, (u64, CatalogSource)>,
     /// The catalogs and the time of their last use.
     slots: BTreeMap<CatalogKey, (CatalogSlot, Instant)>,
+    /// The last result of [`CatalogCache::current`].
+    latest: Vec<Arc<Catalog>>,
 }
 
 /// Builds catalogs on demand and keeps them in memory.
@@ -218,7 +220,27 @@ impl CatalogCache {
             }
         }
 
+        self.lock_entries().latest.clone_from(&catalogs.built);
         Ok(catalogs)
+    }
+
+    /// Like [`Self::current`], but never waits. It lags behind a deployment until its catalog is built.
+    pub(crate) fn latest(&self) -> Vec<Arc<Catalog>> {
+        self.lock_entries().latest.clone()
+    }
+
+    /// Returns the catalog that an artifact declares, whether or not it is deployed.
+    pub(crate) async fn declared(
+        &self,
+        artifact: &str,
+        environment: &str,
+    ) -> Result<Arc<Catalog>, Status> {
+        let key = CatalogKey {
+            artifact: artifact.to_owned(),
+            environment: environment.to_owned(),
+            variables: HerdVariables::new(),
+        };
+        self.get_or_build(key, None).await
     }
 
     /// Returns a catalog with the locations that the run's herd uses with `variables`.
@@ -246,15 +268,7 @@ impl CatalogCache {
     }
 
     async fn catalog(&self, key: CatalogKey) -> Result<Arc<Catalog>, Status> {
-        let declared = self
-            .get_or_build(
-                CatalogKey {
-                    variables: HerdVariables::new(),
-                    ..key.clone()
-                },
-                None,
-            )
-            .await?;
+        let declared = self.declared(&key.artifact, &key.environment).await?;
         if key.variables.is_empty() {
             Ok(declared)
         } else {

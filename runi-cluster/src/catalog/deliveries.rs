@@ -1,12 +1,13 @@
 //! The latest successful delivery of each scenario.
 
+use super::intervals::INTERVALS;
 use super::tracks;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::store::keys::{ScenarioPath, TrackId};
 use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, RunSummary};
-use runi_catalog::{Catalog, Dataset, RunOutcomes};
+use runi_catalog::{Allows, Catalog, Dataset, DatasetRow, RunOutcomes};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -96,15 +97,19 @@ pub(crate) fn forget_scenario(
     scenario: &ScenarioPath,
 ) -> Result<Transaction, BarnError> {
     let transaction = remove_tracks(barn, transaction, &DELIVERED, scenario)?;
+    let transaction = remove_tracks(barn, transaction, &INTERVALS, scenario)?;
     remove_tracks(barn, transaction, &RESULTS, scenario)
 }
 
-/// Converts a dataset to its API form, with its last successful run.
+/// Converts a dataset to its API form, with its status and its last successful run.
 pub(crate) fn dataset_to_api(
     barn: &Barn,
-    catalog: &Catalog,
-    dataset: &Dataset,
+    row: DatasetRow<'_>,
+    allows: Allows<'_>,
 ) -> Result<api::Dataset, BarnError> {
+    let DatasetRow {
+        catalog, dataset, ..
+    } = row;
     let mut described = api::Dataset {
         id: dataset.id.clone(),
         herd: dataset.herd.clone(),
@@ -120,6 +125,7 @@ pub(crate) fn dataset_to_api(
             .and_then(|contract| contract.version)
             .map(|version| version.to_string())
             .unwrap_or_default(),
+        status: Some(row.status_to_api(allows)),
         ..api::Dataset::default()
     };
 
@@ -139,43 +145,48 @@ pub(crate) fn dataset_to_api(
     Ok(described)
 }
 
-/// The latest run outcomes, by dataset id.
-pub(crate) fn outcomes<'c>(
+/// The outcomes of the datasets of each catalog, in their order. Schedules are not considered.
+pub(crate) fn outcomes(
     barn: &Barn,
-    catalogs: &'c [Arc<Catalog>],
-) -> Result<HashMap<&'c str, RunOutcomes>, BarnError> {
-    let delivered = DELIVERED.rows(barn)?;
-    let results = RESULTS.rows(barn)?;
-    let (delivered, results) = (by_track(&delivered), by_track(&results));
-    let mut outcomes =
-        HashMap::with_capacity(catalogs.iter().map(|catalog| catalog.datasets.len()).sum());
+    catalogs: &[Arc<Catalog>],
+) -> Result<Vec<Vec<RunOutcomes>>, BarnError> {
+    let (delivered, results, intervals) = (
+        DELIVERED.rows(barn)?,
+        RESULTS.rows(barn)?,
+        INTERVALS.rows(barn)?,
+    );
+    let (delivered, results, intervals) = (
+        by_track(&delivered),
+        by_track(&results),
+        by_track(&intervals),
+    );
 
-    for catalog in catalogs {
-        for dataset in catalog
+    let outcome = |catalog: &Catalog, dataset: &Dataset| {
+        let tracks = tracks::for_writer(catalog, dataset);
+        let delivery = newest(&delivered, &tracks)
+            .map(TableRow::decode)
+            .transpose()?;
+        let record = newest(&intervals, &tracks)
+            .map(TableRow::decode)
+            .transpose()?;
+        Ok(RunOutcomes {
+            last: newest(&results, &tracks)
+                .map(TableRow::decode)
+                .transpose()?,
+            published: delivery.map(|delivery| delivery.time),
+            intervals: record.unwrap_or_default().ledger,
+            ..RunOutcomes::default()
+        })
+    };
+
+    let of_catalog = |catalog: &Arc<Catalog>| {
+        catalog
             .datasets
             .iter()
-            .filter(|dataset| dataset.writer.is_some())
-        {
-            let tracks = tracks::for_writer(catalog, dataset);
-            let published = newest(&delivered, &tracks)
-                .map(TableRow::decode)
-                .transpose()?
-                .map(|last| last.time);
-            let last = newest(&results, &tracks)
-                .map(TableRow::decode)
-                .transpose()?;
-            outcomes.insert(
-                dataset.id.as_str(),
-                RunOutcomes {
-                    last,
-                    published,
-                    ..RunOutcomes::default()
-                },
-            );
-        }
-    }
-
-    Ok(outcomes)
+            .map(|it| outcome(catalog, it))
+            .collect()
+    };
+    catalogs.iter().map(of_catalog).collect()
 }
 
 fn by_track<T, E>(entries: &[TableRow<T, E>]) -> HashMap<&str, &TableRow<T, E>> {

@@ -2,6 +2,7 @@
 //! for a while, so that a rollback restores it.
 
 use super::deliveries::{DELIVERED, RESULTS};
+use super::intervals::INTERVALS;
 use super::tracks;
 use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
 use crate::store::keys::{HerdPath, ScenarioPath, TrackId};
@@ -11,7 +12,7 @@ use crate::util::now;
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{Annotation, ContractVersion, QuarantinedRow, Run, RunSummary};
-use runi_catalog::{Catalog, Dataset};
+use runi_catalog::{BASELINE_RUNS, Catalog, Dataset, find_anomalies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 use tonic::Status;
@@ -63,12 +64,17 @@ pub(crate) fn record_run(
 ) -> Result<Transaction, BarnError> {
     let table = HISTORY.under(track);
     let result = RESULTS.key(track);
+    let history = table.rows_before(barn, "", KEPT_RUNS + 10)?;
+    // Runs that found their outputs up to date are no baseline, so this looks further back.
+    let recent = history.iter().take(4 * BASELINE_RUNS);
+    let recent = recent.filter(|_| run.is_comparable).map(TableRow::decode);
+    let run = &RunSummary {
+        anomalies: find_anomalies(run, &recent.collect::<Result<Vec<_>, _>>()?),
+        ..run.clone()
+    };
+
     // Concurrent runs delete the same entry, so the history may exceed the limit by several.
-    for old in table
-        .rows_before(barn, "", KEPT_RUNS + 10)?
-        .into_iter()
-        .skip(KEPT_RUNS - 1)
-    {
+    for old in history.into_iter().skip(KEPT_RUNS - 1) {
         transaction = transaction.remove(old.key);
     }
 
@@ -292,7 +298,11 @@ pub(crate) fn expired_keys(barn: &Barn, now: SystemTime) -> Result<Vec<String>, 
                     .into_iter()
                     .map(|entry| entry.key),
             );
-            unused.extend([RESULTS.key(&track).into(), DELIVERED.key(&track).into()]);
+            unused.extend([
+                RESULTS.key(&track).into(),
+                DELIVERED.key(&track).into(),
+                INTERVALS.key(&track).into(),
+            ]);
         }
     }
 

@@ -11,7 +11,7 @@
 
 use super::cache::CatalogCache;
 use super::deliveries::{self, RESULTS};
-use super::metadata;
+use super::{intervals, metadata};
 use crate::deploy::drift;
 use crate::deploy::overrides::variables_of;
 use crate::store::keys::{ScenarioPath, TrackId};
@@ -134,6 +134,9 @@ fn add(
         }
     }
 
+    for track in &tracks {
+        transaction = intervals::record(barn, transaction, track, run, summary)?;
+    }
     if run.state() == State::Succeeded && !run.job().is_some() && !drift::is_outdated(barn, run)? {
         transaction = deliveries::deliver(transaction, &tracks, summary)?;
     }

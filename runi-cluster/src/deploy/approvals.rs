@@ -38,6 +38,9 @@ pub(crate) struct ChangeRequest {
     pub subject: String,
     /// An exact description of the desired state.
     pub title: String,
+    /// The digest of the artifact of a plan. Empty for an override.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub artifact: String,
     /// Pairs of a herd and a description of an effect on it.
     pub effects: BTreeSet<(String, String)>,
 }
@@ -336,6 +339,7 @@ impl Approvals {
             environment,
             revision,
             title,
+            artifact,
             effects,
             ..
         } = proposal.change.clone();
@@ -372,6 +376,7 @@ impl Approvals {
             by,
             created,
             demands,
+            artifact,
         }))
     }
 

@@ -285,12 +285,8 @@ impl DeclaredState {
             outputs: outputs.clone(),
             scenarios: scenarios.collect(),
         };
-        let catalog = Catalog::new(
-            artifact.name(),
-            environment,
-            deployment.outputs.as_deref(),
-            pipelines,
-        );
+        let mut catalog = Catalog::new(artifact.name(), environment, outputs.as_deref(), pipelines);
+        catalog.load_code(|path| Some(text(path).into_owned()));
 
         let obstacle = pipelines.iter().find_map(|pipeline| {
             let plugin = pipeline.plugins().find(|plugin| {

@@ -19,5 +19,6 @@ pub(crate) mod run_flags;
 pub(crate) mod run_manager;
 pub(crate) mod runs;
 pub(crate) mod schedules;
+pub(crate) mod status;
 pub(crate) mod streams;
 pub(crate) mod usage;

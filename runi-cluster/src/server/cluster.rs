@@ -1,5 +1,6 @@
 //! The composition root, which builds the services of all layers.
 
+use super::live::LiveState;
 use super::{ServerOptions, dashboard};
 use crate::auth::Auth;
 use crate::auth::caller::Caller;
@@ -43,6 +44,7 @@ pub(crate) struct Cluster {
     pub runs: RunManager,
     pub retention: RetentionPolicy,
     pub rounds: Arc<RoundMetrics>,
+    pub live: Arc<LiveState>,
     pub telemetry: Arc<Telemetry>,
     /// The lowercase host names that the dashboard accepts.
     pub hosts: Arc<[String]>,
@@ -116,6 +118,7 @@ impl Cluster {
             runs,
             retention: options.retention.clone(),
             rounds: Arc::default(),
+            live: Arc::default(),
             telemetry: Arc::clone(&options.telemetry),
             hosts: dashboard::hosts(address, &other_hosts),
             public_url: options.public_url.as_deref().unwrap_or_default().into(),

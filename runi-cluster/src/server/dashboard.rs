@@ -1,20 +1,23 @@
-//! Serves the dashboard and its sign-in form.
+//! Serves the dashboard, its sign-in form and its actions.
 //!
-//! The browser keeps its token in a cookie. Each page is a `GetPage` call, authenticated and
-//! rate-limited like any other. No other endpoint accepts the cookie, which rules out CSRF.
+//! The browser keeps its token in a cookie. Each page and each action is an API call with this
+//! token, authenticated and rate-limited like any other. No other endpoint accepts the cookie, and a
+//! form must come from the dashboard's own origin, which rules out CSRF.
 
 use super::transport::{self, GrpcServices, HANDSHAKE_TIMEOUT};
 use crate::auth::tokens::TokenScope;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::header::{AUTHORIZATION, COOKIE, LOCATION, SET_COOKIE};
+use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::cluster_client::ClusterClient;
-use runi_api::v1::{GetPageRequest, Page};
-use runi_catalog::pages::{SIGN_IN, notice, parameter, sign_in};
-use runi_catalog::web::{LOCAL_HOSTS, asset, check_site, html};
+use runi_api::v1::{GetPageRequest, Page, Run};
+use runi_catalog::pages::{SIGN_IN, action_failed, notice, parameter, sign_in};
+use runi_catalog::web::{self, LOCAL_HOSTS, asset, check_site, html};
+use runi_catalog::{Action, ActionForm};
+use runi_lang::workspace::Permission;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tonic::body::Body;
@@ -24,8 +27,13 @@ const DIRECTORY: &str = "/dashboard/";
 /// Browsers accept a cookie with this prefix only from the host itself, and only over TLS.
 const TOKEN: &str = "__Host-runi=";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Lax";
-/// The maximum size of the sign-in form, in bytes.
-const MAX_FORM: usize = 16 << 10;
+/// What a token in a cookie may do besides reading.
+const ACTIONS: [Permission; 4] = [
+    Permission::StartRuns,
+    Permission::CancelRuns,
+    Permission::PauseSchedules,
+    Permission::ApprovePlans,
+];
 
 /// The host names under which browsers may reach a server with this address.
 pub(crate) fn hosts(address: &str, further: &[String]) -> Arc<[String]> {
@@ -83,11 +91,18 @@ async fn respond(
         .filter_map(|cookies| cookies.to_str().ok());
     let token = cookies
         .flat_map(|cookies| cookies.split(';'))
-        .find_map(|cookie| cookie.trim().strip_prefix(TOKEN));
+        .find_map(|cookie| cookie.trim().strip_prefix(TOKEN))
+        .map(str::to_owned);
 
     match (request.method(), name) {
         (&Method::POST, SIGN_IN) => {
             return change_account(services, address, request.into_body()).await;
+        }
+        (&Method::POST, ActionForm::PATH) => {
+            return match token {
+                Some(token) => submit(services, address, &token, request.into_body()).await,
+                None => html(StatusCode::UNAUTHORIZED, sign_in(None, false)),
+            };
         }
         (&Method::GET | &Method::HEAD, SIGN_IN) => {
             return html(StatusCode::OK, sign_in(None, token.is_some()));
@@ -96,7 +111,7 @@ async fn respond(
         _ => {
             return html(
                 StatusCode::METHOD_NOT_ALLOWED,
-                notice("Method not allowed", "The dashboard is read-only."),
+                notice("Method not allowed", "This page accepts no forms."),
             );
         }
     }
@@ -112,34 +127,110 @@ async fn respond(
         name: name.to_owned(),
         query: request.uri().query().unwrap_or_default().to_owned(),
     };
-    match page(services, address, token, wanted).await {
-        Ok(page) => runi_catalog::web::page(page),
+    match page(services, address, &token, wanted).await {
+        Ok(page) => web::page(page),
         Err(error) => failed(&error),
     }
 }
 
+/// The body of a form. `None` if it is too large or too slow.
+async fn read_form(form: Body) -> Option<String> {
+    let read = Limited::new(form, ActionForm::MAX_SIZE).collect();
+    let form = tokio::time::timeout(HANDSHAKE_TIMEOUT, read)
+        .await
+        .ok()?
+        .ok()?;
+    Some(String::from_utf8_lossy(&form.to_bytes()).into_owned())
+}
+
+/// Performs the action of a form, and redirects to the page that shows its effect.
+async fn submit(
+    services: GrpcServices,
+    address: IpAddr,
+    token: &str,
+    form: Body,
+) -> Response<String> {
+    let Some(form) = read_form(form)
+        .await
+        .and_then(|form| ActionForm::parse(&form))
+    else {
+        return html(
+            StatusCode::BAD_REQUEST,
+            notice("Bad request", "The form is not valid."),
+        );
+    };
+
+    let error = match perform(services, address, token, form.action.clone()).await {
+        Ok(started) => return web::redirect(&form.next_page(&started)),
+        Err(error) => error,
+    };
+    let status = match error.code() {
+        Code::Unauthenticated => return failed(&error),
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::InvalidArgument | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    html(status, action_failed(error.message(), &form.back))
+}
+
+/// Returns the runs that the action has started.
+async fn perform(
+    services: GrpcServices,
+    address: IpAddr,
+    token: &str,
+    action: Action,
+) -> Result<Vec<Run>, Status> {
+    let service = tower::service_fn(move |request| {
+        transport::handle(services.clone(), None, address, request)
+    });
+    let mut client = ClusterClient::new(service).max_decoding_message_size(MAX_MESSAGE);
+
+    match action {
+        Action::Start(request) => {
+            let started = client.start_runs(with_token(request, token)?).await?;
+            return Ok(started.into_inner().runs);
+        }
+        Action::Cancel(request) => _ = client.cancel_run(with_token(request, token)?).await?,
+        Action::Pause(request) => _ = client.pause_schedules(with_token(request, token)?).await?,
+        Action::Approve(request) => _ = client.approve(with_token(request, token)?).await?,
+    }
+    Ok(Vec::new())
+}
+
+fn with_token<T>(message: T, token: &str) -> Result<tonic::Request<T>, Status> {
+    let bearer = format!("Bearer {token}").parse();
+    let bearer = bearer.map_err(|_| Status::unauthenticated("this is not a token"))?;
+
+    let mut request = tonic::Request::new(message);
+    request
+        .metadata_mut()
+        .insert(AUTHORIZATION.as_str(), bearer);
+    Ok(request)
+}
+
 /// Signs in with the token in a form, or signs out if it has none.
 async fn change_account(services: GrpcServices, address: IpAddr, form: Body) -> Response<String> {
-    let Ok(Ok(form)) =
-        tokio::time::timeout(HANDSHAKE_TIMEOUT, Limited::new(form, MAX_FORM).collect()).await
-    else {
+    let Some(form) = read_form(form).await else {
         return html(
             StatusCode::BAD_REQUEST,
             sign_in(Some("This is not a token."), false),
         );
     };
 
-    let token = parameter(&String::from_utf8_lossy(&form.to_bytes()), "token");
+    let token = parameter(&form, "token");
     if token.is_empty() {
         return redirect(SIGN_IN, Some(format!("{TOKEN}; Max-Age=0; {ATTRIBUTES}")));
     }
 
     // The cluster looks up the whole token, so an accepted one cannot inject cookie attributes.
     match page(services, address, token.trim(), GetPageRequest::default()).await {
-        Ok(_) if !is_read_only(token.trim()) => html(
+        Ok(_) if !is_dashboard_token(token.trim()) => html(
             StatusCode::FORBIDDEN,
             sign_in(
-                Some("This token is not read-only, so a browser should not store it."),
+                Some(
+                    "This token allows more than the dashboard needs, so a browser should not store it.",
+                ),
                 false,
             ),
         ),
@@ -151,19 +242,18 @@ async fn change_account(services: GrpcServices, address: IpAddr, form: Body) -> 
     }
 }
 
-/// Whether an already authenticated token is read-only. This is required because browsers send a
-/// cookie to every port of its host.
-fn is_read_only(token: &str) -> bool {
+/// Whether an already authenticated token is limited to what the dashboard can do. Browsers send a
+/// cookie to every port of its host, so it must not be able to deploy code or to change secrets.
+fn is_dashboard_token(token: &str) -> bool {
     let claims = token
         .split('.')
         .nth(1)
         .and_then(|claims| URL_SAFE_NO_PAD.decode(claims).ok());
     let scope = claims.and_then(|claims| serde_json::from_slice::<TokenScope>(&claims).ok());
     scope.is_some_and(|scope| {
-        scope
-            .can
-            .iter()
-            .all(|permission| permission.as_str().starts_with("read:"))
+        scope.can.iter().all(|permission| {
+            permission.as_str().starts_with("read:") || ACTIONS.contains(permission)
+        })
     })
 }
 
@@ -173,13 +263,7 @@ async fn page(
     token: &str,
     wanted: GetPageRequest,
 ) -> Result<Page, Status> {
-    let mut request = tonic::Request::new(wanted);
-    let bearer = format!("Bearer {token}")
-        .parse()
-        .map_err(|_| Status::unauthenticated("this is not a token"))?;
-    request
-        .metadata_mut()
-        .insert(AUTHORIZATION.as_str(), bearer);
+    let request = with_token(wanted, token)?;
     let service = tower::service_fn(move |request| {
         transport::handle(services.clone(), None, address, request)
     });
@@ -203,11 +287,8 @@ fn failed(error: &Status) -> Response<String> {
     }
 }
 
-fn redirect(to: &'static str, cookie: Option<String>) -> Response<String> {
-    let mut response = html(StatusCode::SEE_OTHER, String::new());
-    response
-        .headers_mut()
-        .insert(LOCATION, HeaderValue::from_static(to));
+fn redirect(to: &str, cookie: Option<String>) -> Response<String> {
+    let mut response = web::redirect(to);
     response
         .headers_mut()
         .extend(cookie.and_then(|cookie| Some((SET_COOKIE, HeaderValue::try_from(cookie).ok()?))));

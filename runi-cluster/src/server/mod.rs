@@ -9,6 +9,7 @@ mod dashboard;
 mod evidence;
 mod gitops;
 mod limits;
+mod live;
 mod metrics;
 mod rest;
 mod transport;

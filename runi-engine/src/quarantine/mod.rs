@@ -79,6 +79,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         contract: None,
         partition: Vec::new(),
         metadata: false,
+        record_lineage: false,
         deletion_vectors: false,
         time_travel: None,
         columns: Vec::new(),

@@ -8,6 +8,7 @@ use super::layout::{PipelineLayout, children, source_with_contract};
 use super::meter::StageMeter;
 use super::query::LogicalQuery;
 use super::retraction::{KeyDelivery, SinkRetractions};
+use super::row_metadata::RowMetadata;
 use super::sink_stage::{CompiledDeletes, CompiledRoute, SinkStage};
 use super::slices::RemoteStep;
 use super::step_stage::StepStage;
@@ -16,17 +17,15 @@ use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
 use arrow::datatypes::SchemaRef;
-use datafusion::common::ScalarValue;
 use runi_io::types::to_arrow_schema;
 use runi_model::contract::OnFail;
 use runi_model::ir::{
-    ContractBinding, METADATA, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowCondition,
-    RowRoute, RowsNode, SinkColumn, SinkNode, SourceNode,
+    ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowCondition, RowRoute,
+    RowsNode, SinkColumn, SinkNode, SourceNode,
 };
 use runi_model::record::StageKind;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::SqlBindings;
-use runi_model::types::{DataType, TimeUnit};
 use runi_sql::QuerySession;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -556,23 +555,8 @@ impl StageBuilder<'_> {
             sensitive,
             mask,
             deletes,
-            metadata: self.metadata(sink),
+            metadata: RowMetadata::new(self.pipeline, sink, self.context),
         })
-    }
-
-    /// The values of the columns that `metadata=true` adds.
-    fn metadata(&self, sink: &SinkNode) -> Vec<(&'static str, ScalarValue)> {
-        let started_at = self.context.evaluation.clock.0.timestamp_micros();
-        let values = [
-            ScalarValue::Utf8View(Some(self.context.run_id.clone())),
-            ScalarValue::Utf8View(sink.contract.as_ref().map(|binding| binding.id())),
-            ScalarValue::TimestampMicrosecond(Some(started_at), Some("UTC".into())),
-        ];
-        METADATA
-            .into_iter()
-            .zip(values)
-            .filter(|_| sink.metadata)
-            .collect()
     }
 }
 
@@ -583,17 +567,9 @@ pub(crate) fn written_schema(sink: &SinkNode) -> SchemaRef {
         ty: column.ty.clone(),
         nullable: column.nullable,
     });
-    let time = DataType::Timestamp {
-        unit: TimeUnit::Microsecond,
-        zone: Some("UTC".to_owned()),
-    };
-    let metadata = METADATA
-        .into_iter()
-        .zip([DataType::String, DataType::String, time])
-        .filter(|_| sink.metadata);
-    let metadata = metadata.map(|(name, ty)| Column {
-        name: name.to_owned(),
-        ty,
+    let metadata = sink.metadata_columns().map(|column| Column {
+        name: column.name().to_owned(),
+        ty: column.data_type(),
         nullable: true,
     });
     to_arrow_schema(&Schema {

@@ -173,8 +173,39 @@ impl Execution {
         (execution, inputs)
     }
 
+    /// The meter of each stage in the order of the pipeline, with that of its tree's root.
+    pub(super) fn meters(&self) -> Vec<(&Arc<StageMeter>, &Arc<StageMeter>)> {
+        let mut nodes = Vec::new();
+        for (index, tree) in self.trees.iter().enumerate() {
+            let root = self.root_meter(index);
+            nodes.extend(tree.stages.values().filter_map(|node| Some((node, root?))));
+        }
+        nodes.sort_by_key(|(node, _)| node.id);
+
+        let nodes = nodes.into_iter();
+        nodes
+            .flat_map(|(node, root)| node.meters().into_iter().map(move |meter| (meter, root)))
+            .collect()
+    }
+
+    /// The meter of the source or `select` of `tree`.
+    fn root_meter(&self, tree: usize) -> Option<&Arc<StageMeter>> {
+        let tree = self.trees.get(tree)?;
+        Some(&tree.stages.get(&tree.root)?.meter)
+    }
+
+    fn begin(&self, tree: usize) {
+        if let Some(meter) = self.root_meter(tree) {
+            meter.begin();
+        }
+    }
+
     /// Runs all trees. The first error stops the others.
     pub(crate) async fn run(self: &Arc<Self>, inputs: Vec<TreeInput>) -> Result<(), EngineError> {
+        for (stage, root) in self.meters() {
+            self.progress.observe_stage(stage, root);
+        }
+
         let mut tasks = JoinSet::new();
         for (tree, input) in inputs.into_iter().enumerate() {
             let execution = Arc::clone(self);
@@ -285,6 +316,10 @@ impl Execution {
     /// Closes the outputs and feeds of a tree after success or failure, and notifies the trees that
     /// wait for it.
     fn end(&self, tree: usize, mut result: Result<(), EngineError>) -> Result<(), EngineError> {
+        if let Some(meter) = self.root_meter(tree) {
+            meter.end();
+        }
+
         for (slot, owner) in self.sink_trees.iter().enumerate() {
             if *owner == tree
                 && let Some(sender) = self.sinks.get(slot)
@@ -397,6 +432,7 @@ impl Execution {
         reader: Box<dyn SourceReader>,
     ) -> Result<(), EngineError> {
         let root = self.root(tree)?;
+        self.begin(tree);
         let reader: Arc<dyn SourceReader> = reader.into();
         let result = self.read_all(tree, root, Arc::clone(&reader)).await;
         // An error may mean that the file is being replaced. `check_unchanged` then returns a
@@ -509,11 +545,8 @@ impl Execution {
 
     /// The span of the source or `select` of `tree`. Its workers use the same span.
     pub(super) fn span(&self, tree: usize) -> Span {
-        let root = self
-            .trees
-            .get(tree)
-            .and_then(|tree| tree.stages.get(&tree.root));
-        root.map_or_else(Span::none, |stage| stage.meter.span().clone())
+        let root = self.root_meter(tree);
+        root.map_or_else(Span::none, |meter| meter.span().clone())
     }
 
     pub(super) fn stages(&self, tree: usize) -> Result<&StageTree, EngineError> {
@@ -540,6 +573,7 @@ impl Execution {
             return Ok(());
         }
 
+        self.begin(tree);
         let job = Job::new(self, tree);
         let (input, context) = start(root, &job, row_bytes)?;
         job.run(input, context).await?;
@@ -560,6 +594,7 @@ impl Execution {
             return Ok(());
         }
 
+        self.begin(tree);
         let (plan, _) = plan.into_executable();
         self.keep_plan(root, &plan);
         TreeJobs::new(self, run, tree)?

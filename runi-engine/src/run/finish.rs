@@ -27,8 +27,8 @@ use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
 use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, WriteMode};
 use runi_model::record::{
-    DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
-    UnwrittenRecord, VerdictRecord,
+    DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, UnwrittenRecord,
+    VerdictRecord,
 };
 use runi_sql::DataFusionSinkQueries;
 use std::collections::BTreeMap;
@@ -145,7 +145,9 @@ pub(crate) fn finish(
     record: &mut RunRecord,
     journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
-    record.stages = stages(execution);
+    let meters = execution.meters().into_iter();
+    record.stages = meters.map(|(meter, _)| meter.record()).collect();
+    record.timeline = execution.progress.timeline();
     if let Some(stream) = &context.stream {
         stream.add_stages(record);
     }
@@ -476,21 +478,6 @@ fn without_repeated(
     }
 
     Ok(rest)
-}
-
-/// The records of all stages, in the order of the scenario.
-fn stages(execution: &Execution) -> Vec<StageRecord> {
-    let mut nodes: Vec<&NodeStage> = execution
-        .trees
-        .iter()
-        .flat_map(|tree| tree.stages.values())
-        .collect();
-    nodes.sort_by_key(|stage| stage.id);
-    nodes
-        .into_iter()
-        .flat_map(NodeStage::meters)
-        .map(|meter| meter.record())
-        .collect()
 }
 
 /// The row counts of all nodes, in the order of the pipeline.

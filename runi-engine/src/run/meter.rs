@@ -51,6 +51,15 @@ pub(crate) struct StageMeter {
     /// The newest value of the `@freshness` column, in milliseconds since 1970.
     newest: Mutex<Option<i64>>,
     busy_ns: AtomicU64,
+    activity: Mutex<Option<Activity>>,
+}
+
+/// When a stage has worked in this process.
+#[derive(Debug, Clone, Copy)]
+struct Activity {
+    first: Instant,
+    /// `None` between [`StageMeter::begin`] and [`StageMeter::end`].
+    last: Option<Instant>,
 }
 
 /// The ID, title and policy of a rule.
@@ -74,6 +83,7 @@ impl StageMeter {
             counts: Mutex::default(),
             newest: Mutex::default(),
             busy_ns: AtomicU64::new(0),
+            activity: Mutex::default(),
         }
     }
 
@@ -149,17 +159,51 @@ impl StageMeter {
     pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let start = Instant::now();
         let value = work();
-        self.add_busy_ns(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX));
+        let end = Instant::now();
+        self.add_busy_ns(u64::try_from((end - start).as_nanos()).unwrap_or(u64::MAX));
+
+        let mut activity = lock(&self.activity);
+        let activity = activity.get_or_insert(Activity {
+            first: start,
+            last: Some(end),
+        });
+        activity.first = activity.first.min(start);
+        activity.last = activity.last.map(|last| last.max(end));
         value
     }
 
-    /// The current row counts.
+    /// Marks a source or a `select` as active until [`Self::end`]. Most of its work is not timed.
+    pub(super) fn begin(&self) {
+        *lock(&self.activity) = Some(Activity {
+            first: Instant::now(),
+            last: None,
+        });
+    }
+
+    pub(super) fn end(&self) {
+        if let Some(activity) = &mut *lock(&self.activity) {
+            activity.last = Some(Instant::now());
+        }
+    }
+
+    /// The start of the stage's first work, and the end of its latest.
+    pub(super) fn active_period(&self) -> Option<(Instant, Instant)> {
+        let Activity { first, last } = (*lock(&self.activity))?;
+        Some((first, last.unwrap_or_else(Instant::now)))
+    }
+
+    /// The row counts of all accepted receipts.
     pub(crate) fn record(&self) -> StageRecord {
+        self.record_with(|counter| self.get(counter))
+    }
+
+    /// Describes the stage with the counts of `get`.
+    pub(super) fn record_with(&self, get: impl Fn(Counter) -> u64) -> StageRecord {
         let rule_count = |(index, (rule, title, on_fail)): (usize, &RuleLabel)| RuleCount {
             rule: rule.clone(),
             title: title.clone(),
             on_fail: *on_fail,
-            rows: self.get(Counter::Violation(index)),
+            rows: get(Counter::Violation(index)),
         };
         let mut rules: Vec<RuleCount> = self.rules.iter().enumerate().map(rule_count).collect();
 
@@ -170,7 +214,7 @@ impl StageMeter {
         );
         let unstorable = UnstorableReason::ALL.map(|it| (Counter::Unstorable(it), it.rule()));
         for (counter, (rule, title)) in [malformed].into_iter().chain(unstorable) {
-            let rows = self.get(counter);
+            let rows = get(counter);
             rules.extend((rows > 0).then(|| RuleCount {
                 rule: rule.to_owned(),
                 title: title.to_owned(),
@@ -181,7 +225,7 @@ impl StageMeter {
 
         let clause_count = |clause: &str, counter| ClauseCount {
             clause: clause.to_owned(),
-            rows: self.get(counter),
+            rows: get(counter),
         };
         let clauses = self.clauses.iter().enumerate();
         let clauses = clauses.map(|(index, it)| clause_count(it, Counter::Filtered(index)));
@@ -194,12 +238,12 @@ impl StageMeter {
         StageRecord {
             name: self.name.clone(),
             kind: self.kind,
-            rows_in: self.get(Counter::Input),
-            passed: self.get(Counter::Passed),
-            quarantined: self.get(Counter::Quarantined),
+            rows_in: get(Counter::Input),
+            passed: get(Counter::Passed),
+            quarantined: get(Counter::Quarantined),
             filtered: clauses.chain(built_in).collect(),
-            consumed: self.get(Counter::Consumed),
-            pruned: self.get(Counter::Pruned),
+            consumed: get(Counter::Consumed),
+            pruned: get(Counter::Pruned),
             held: 0,
             rules,
             busy_ms: self.busy_ns.load(Relaxed) / 1_000_000,

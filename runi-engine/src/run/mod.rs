@@ -46,6 +46,7 @@ mod redact;
 mod remask;
 mod retraction;
 pub(crate) mod rewrites;
+mod row_metadata;
 mod row_times;
 mod scan;
 mod since;
@@ -299,6 +300,7 @@ fn run_batch(
 ) -> RunOutcome {
     let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
+    options.progress.start(started);
     let clock = options.clock.unwrap_or_else(RunClock::now);
     let mut record = new_record(pipeline, options, clock);
     let span = spans::run(&record);
@@ -891,6 +893,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         finished_at: String::new(),
         duration_ms: 0,
         stages: Vec::new(),
+        timeline: Vec::new(),
         distribution: None,
         drift: Vec::new(),
         verdicts: Vec::new(),

@@ -1,11 +1,15 @@
 //! The progress of a run. Workers update it, and another thread can display it.
 
+use super::meter::StageMeter;
+use super::receipt::Tally;
 use runi_model::lock;
-use std::sync::Mutex;
+use runi_model::record::{RunProgress, StageSpan};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// Counts the input of all sources.
+/// Counts the input of all sources, and observes the stages.
 #[derive(Debug, Default)]
 pub struct InputProgress {
     run_id: Option<Uuid>,
@@ -13,6 +17,17 @@ pub struct InputProgress {
     bytes: AtomicU64,
     total: AtomicU64,
     tasks: Mutex<Option<(usize, usize)>>,
+    observed: Mutex<ObservedRun>,
+}
+
+/// The references are weak, because a meter closes its tracing span when it is dropped.
+#[derive(Debug, Default)]
+struct ObservedRun {
+    started: Option<Instant>,
+    /// The meter of each stage, and that of its source or `select`.
+    stages: Vec<(Weak<StageMeter>, Weak<StageMeter>)>,
+    /// The partitions of a `select`, which only return their counts when they end.
+    tallies: Vec<Weak<Tally>>,
 }
 
 impl InputProgress {
@@ -35,6 +50,70 @@ impl InputProgress {
         self.records.fetch_add(records, Relaxed);
         self.bytes.fetch_max(done, Relaxed);
         self.total.fetch_max(total, Relaxed);
+    }
+
+    /// Sets the origin of the timeline.
+    pub(super) fn start(&self, started: Instant) {
+        *lock(&self.observed) = ObservedRun {
+            started: Some(started),
+            ..ObservedRun::default()
+        };
+    }
+
+    /// Adds a stage that gets its rows from the source or `select` of `root`.
+    pub(super) fn observe_stage(&self, stage: &Arc<StageMeter>, root: &Arc<StageMeter>) {
+        let meters = (Arc::downgrade(stage), Arc::downgrade(root));
+        lock(&self.observed).stages.push(meters);
+    }
+
+    pub(super) fn observe_task(&self, tally: &Arc<Tally>) {
+        lock(&self.observed).tallies.push(Arc::downgrade(tally));
+    }
+
+    /// When each stage was active. A stage that has not worked in this process, as on executors,
+    /// gets the period of its source or `select`.
+    pub(super) fn timeline(&self) -> Vec<StageSpan> {
+        let observed = lock(&self.observed);
+        let span = |(stage, root): &(Weak<StageMeter>, Weak<StageMeter>)| {
+            let stage = stage.upgrade()?;
+            let period = stage.active_period();
+            let (first, last) = period.or_else(|| root.upgrade()?.active_period())?;
+            Some(StageSpan {
+                stage: stage.name().to_owned(),
+                start_ms: milliseconds(first - observed.started?),
+                duration_ms: milliseconds(last - first),
+            })
+        };
+        observed.stages.iter().filter_map(span).collect()
+    }
+
+    /// The current counters. There are no stages until the sources are open.
+    #[must_use]
+    pub fn snapshot(&self) -> RunProgress {
+        let timeline = self.timeline();
+        let observed = lock(&self.observed);
+        let tallies: Vec<Arc<Tally>> = observed.tallies.iter().filter_map(Weak::upgrade).collect();
+
+        let meters = observed.stages.iter().filter_map(|(it, _)| it.upgrade());
+        let stages = meters.map(|meter| {
+            let mut stage = meter.record_with(|counter| {
+                let pending = tallies.iter().map(|tally| tally.pending(&meter, counter));
+                meter.get(counter) + pending.sum::<u64>()
+            });
+            stage.rules.retain(|rule| rule.rows > 0);
+            stage
+        });
+
+        let (bytes_read, bytes_total) = self.bytes();
+        RunProgress {
+            elapsed_ms: observed.started.map_or(0, |at| milliseconds(at.elapsed())),
+            rows_read: self.records(),
+            bytes_read,
+            bytes_total,
+            tasks: self.tasks().map(|(done, all)| (done as u64, all as u64)),
+            stages: stages.collect(),
+            timeline,
+        }
     }
 
     pub(crate) fn set_tasks(&self, tasks: (usize, usize)) {
@@ -60,4 +139,8 @@ impl InputProgress {
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes.load(Relaxed), self.total.load(Relaxed))
     }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

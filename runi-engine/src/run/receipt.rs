@@ -42,6 +42,12 @@ impl Tally {
         }
     }
 
+    /// The rows that are not in a receipt yet.
+    pub(super) fn pending(&self, stage: &StageMeter, counter: Counter) -> u64 {
+        let key = (stage.index(), counter);
+        lock(&self.0).counts.get(&key).copied().unwrap_or(0)
+    }
+
     /// Adds a value of the `@freshness` column, in milliseconds since 1970.
     pub(super) fn add_timestamp(&self, stage: &StageMeter, millis: i64) {
         let mut measured = lock(&self.0);

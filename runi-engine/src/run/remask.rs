@@ -27,7 +27,7 @@ use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SchemaDrift, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail, RenamedField};
 use runi_model::ir::{
-    DataLocation, METADATA, Pipeline, SinkColumn, SinkNode, WriteMode, is_interval_template,
+    DataLocation, MetadataColumn, Pipeline, SinkColumn, SinkNode, WriteMode, is_interval_template,
 };
 use runi_model::types::DataType;
 use serde::Serialize;
@@ -494,6 +494,7 @@ impl<'a> UnmaskedDataset<'a> {
             let with_metadata = SinkNode {
                 columns: Vec::new(),
                 metadata: true,
+                record_lineage: self.sink.record_lineage || is_database,
                 ..self.sink.clone()
             };
             let metadata = contract_of("", &written_schema(&with_metadata));
@@ -621,7 +622,7 @@ fn unmasked_columns<'a>(
 /// The columns that the source has, with the types after their masks.
 fn masked_schema(source: &OpenSource, rewrites: &[ColumnRewrite]) -> SchemaRef {
     let is_absent = |name: &String| {
-        let is_own = name == LOAD_COLUMN || METADATA.contains(&name.as_str());
+        let is_own = name == LOAD_COLUMN || MetadataColumn::is_reserved(name);
         let is_missing = |drift: &SchemaDrift| matches!(drift, SchemaDrift::Missing { field, .. } if field == name);
         is_own && source.drift.iter().any(is_missing)
     };

@@ -3,6 +3,7 @@
 use super::context::RunContext;
 use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
+use super::row_metadata::RowMetadata;
 use super::tree::BufferedContract;
 use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
@@ -12,7 +13,6 @@ use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::nullif;
 use arrow::datatypes::{Field, Fields, Schema, SchemaRef};
-use datafusion::common::ScalarValue;
 use runi_io::batches::{batch_of, without_nulls};
 use runi_io::rows::{DELETED, RowBatch};
 use runi_model::ir::SinkNode;
@@ -36,8 +36,7 @@ pub(crate) struct SinkStage {
     pub(crate) sensitive: FxHashSet<String>,
     pub(crate) mask: MaskPlan,
     pub(crate) deletes: Option<CompiledDeletes>,
-    /// Constants that are added to each row.
-    pub(crate) metadata: Vec<(&'static str, ScalarValue)>,
+    pub(crate) metadata: RowMetadata,
 }
 
 pub(crate) enum CompiledRoute {
@@ -238,11 +237,9 @@ impl SinkStage {
             return Ok(());
         }
         let mut batch = self.meter.timed(|| self.mask.apply(&rows.batch))?;
-        for (name, value) in &self.metadata {
-            let column = value
-                .to_array_of_size(batch.num_rows())
-                .map_err(EngineError::context("cannot add metadata"))?;
-            batch = with_column(&batch, name, column)?;
+        for column in self.metadata.columns(rows) {
+            let (name, values) = column?;
+            batch = with_column(&batch, name, values)?;
         }
         if let Some(deleted) = rows.batch.column_by_name(DELETED) {
             batch = with_column(&batch, DELETED, Arc::clone(deleted))?;

@@ -225,6 +225,7 @@ impl Job {
         partition: usize,
     ) -> Receipt {
         let tally = Arc::<Tally>::default();
+        self.execution.progress.observe_task(&tally);
         if let Err(error) = self.push_batches(batches, partition, &tally).await {
             self.fail(error);
         }

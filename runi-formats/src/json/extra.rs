@@ -10,7 +10,7 @@ use runi_io::redaction::HIDDEN;
 use runi_io::source::SchemaDrift;
 use runi_io::source::drift::MAX_NAMED;
 use runi_model::contract::{Contract, OnFail};
-use runi_model::ir::METADATA;
+use runi_model::ir::MetadataColumn;
 use runi_model::types::DataType;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -80,7 +80,7 @@ impl ExtraKeys {
         keys: impl Iterator<Item = Cow<'k, [u8]>>,
     ) -> Result<(), RecordRejection> {
         let mut keys = keys
-            .filter(|key| !METADATA.iter().any(|name| name.as_bytes() == &**key))
+            .filter(|key| !str::from_utf8(key).is_ok_and(MetadataColumn::is_reserved))
             .peekable();
         if keys.peek().is_none() {
             return Ok(());

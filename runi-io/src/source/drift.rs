@@ -6,7 +6,7 @@ use crate::error::StorageError;
 use crate::redaction::HIDDEN;
 use chrono::Datelike;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
-use runi_model::ir::METADATA;
+use runi_model::ir::MetadataColumn;
 use runi_model::scalar::Date;
 use runi_model::types::DataType;
 use std::collections::{HashMap, HashSet};
@@ -230,7 +230,7 @@ pub fn for_plugin(
 
 /// The drift of columns that are not in the contract.
 pub fn extra(mut columns: Vec<String>) -> impl Iterator<Item = SchemaDrift> {
-    columns.retain(|column| !METADATA.contains(&column.as_str()));
+    columns.retain(|column| !MetadataColumn::is_reserved(column));
     let more = columns.len().saturating_sub(MAX_NAMED);
     columns.truncate(MAX_NAMED);
     let named = columns

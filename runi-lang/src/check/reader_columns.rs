@@ -8,7 +8,7 @@ use super::sources::is_never_null;
 use runi_model::contract::{Field, OnFail};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::names::{column_not_written, column_written_as};
-use runi_model::ir::{METADATA, RecordFormat};
+use runi_model::ir::{MetadataColumn, RecordFormat};
 use runi_model::types::{DataType, widens};
 
 /// A source with its own contract.
@@ -56,7 +56,7 @@ impl ReaderColumns<'_> {
     }
 
     fn needs_column(&self, field: &Field) -> bool {
-        if self.file_fields.contains(&field.name) || METADATA.contains(&field.name.as_str()) {
+        if self.file_fields.contains(&field.name) || MetadataColumn::is_reserved(&field.name) {
             return false;
         }
 

@@ -489,6 +489,7 @@ fn check_sink(
             duplicates_from: None,
             partition,
             metadata: endpoint.metadata && !is_quarantine,
+            record_lineage: false,
             deletion_vectors: endpoint.deletion_vectors,
             time_travel: endpoint.time_travel,
             has_inferred_contract: entry.is_some() && declared.is_none(),

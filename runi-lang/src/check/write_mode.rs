@@ -11,7 +11,7 @@ use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::{Contract, DuplicatePolicy, Field, Mask, OnFail};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::ir::{METADATA, NodeId, RowAction, VALID_FROM, VALID_TO, WriteMode};
+use runi_model::ir::{MetadataColumn, NodeId, RowAction, VALID_FROM, VALID_TO, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::{Influence, cast_sql};
 use runi_model::types::DataType;
@@ -41,14 +41,16 @@ pub(crate) fn write_mode(
         Some(sql.text.clone())
     });
 
-    let is_written = |name: &&&str| {
+    let is_written = |name: &&str| {
         entry.map_or_else(
             || find(cols, name).is_some(),
             |entry| entry.binding.contract.field(name).is_some(),
         )
     };
-    if let Some(name) = METADATA
-        .iter()
+    if let Some(name) = MetadataColumn::ALL
+        .into_iter()
+        .filter(|column| !column.is_lineage())
+        .map(MetadataColumn::name)
         .find(is_written)
         .filter(|_| endpoint.metadata)
     {

@@ -18,7 +18,7 @@ use rayon::prelude::*;
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::glob::trim_path;
 use runi_model::graph::{Direction, ScenarioGraph};
-use runi_model::ir::Pipeline;
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, StorageFormat};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -114,6 +114,9 @@ impl Workspace {
         for sink in pipelines.iter_mut().flat_map(|it| &mut it.sinks) {
             let masks = derived.get(&sink.dataset_location().path);
             sink.upstream_masks = masks.cloned().unwrap_or_default();
+            if self.manifest().record_lineage && takes_record_lineage(sink) {
+                (sink.metadata, sink.record_lineage) = (true, true);
+            }
         }
 
         add_writers(&mut pipelines, &all, &sensitive, &derived);
@@ -153,6 +156,16 @@ impl Workspace {
             features: Mutex::default(),
         }
     }
+}
+
+/// Quarantined rows have their own origin columns. The layout of a message, of a fixed-width record
+/// and of a plugin's rows is defined outside of the workspace.
+fn takes_record_lineage(sink: &SinkNode) -> bool {
+    let has_fixed_layout = matches!(
+        sink.location.format,
+        StorageFormat::Kafka(_) | StorageFormat::FixedWidth(_) | StorageFormat::Plugin(_)
+    );
+    sink.route != RowRoute::Invalid && !has_fixed_layout
 }
 
 /// Sets [`Pipeline::has_incremental_readers`], which follows from all `scenarios` of the workspace.

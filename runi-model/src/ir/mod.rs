@@ -14,6 +14,7 @@ mod golden;
 mod http;
 mod kafka;
 mod location;
+mod metadata;
 mod partitions;
 mod plugin;
 mod resources;
@@ -39,6 +40,7 @@ pub use location::{
     Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,
     database, has_password, is_bucket, path_in_location, scheme, userinfo,
 };
+pub use metadata::MetadataColumn;
 pub use partitions::is_partition_file;
 pub use plugin::{
     PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginProgram, PluginReturn,
@@ -50,7 +52,7 @@ pub use shape::{
     UTF_8_SIG, UTF_16, ValueNotation,
 };
 pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
-pub use sink::{METADATA, RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamSink};
+pub use sink::{RetractionInput, RowRoute, SinkColumn, SinkNode, UpstreamSink};
 pub use snowflake::{SnowflakeAuthenticator, SnowflakeUrl};
 pub use stream::{EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates};
 pub use table_name::TableName;

@@ -59,9 +59,12 @@ pub struct SinkNode {
     /// The columns that divide a Delta table or a directory of files into partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partition: Vec<String>,
-    /// Whether each row also has the columns [`METADATA`].
+    /// Whether each row also has [metadata columns](SinkNode::metadata_columns).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metadata: bool,
+    /// Whether the metadata columns include the row's origin, as with `[lineage] records = true`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub record_lineage: bool,
     /// Whether a Delta table uses deletion vectors instead of rewriting files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletion_vectors: bool,
@@ -188,10 +191,6 @@ impl RetractionInput {
         Some(format!("{name} >= $start and {name} < $end"))
     }
 }
-
-/// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the
-/// time at which the run started. Sources do not report them as drift.
-pub const METADATA: [&str; 3] = ["_runi_run", "_runi_contract", "_runi_loaded_at"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkColumn {

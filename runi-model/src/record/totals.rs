@@ -9,6 +9,8 @@ impl RunRecord {
     /// batch has committed nothing, so its rows are not counted. Of the batch's alerts, only those
     /// that could not be delivered are kept.
     pub fn add_batch(&mut self, batch: Self) {
+        // The stages of a stream are active all the time.
+        self.timeline.clear();
         self.status = batch.status;
         self.error = batch.error;
         self.finished_at = batch.finished_at;

@@ -82,6 +82,7 @@ fn to_text(proposal: &Proposal) -> String {
         by,
         created,
         demands,
+        ..
     } = proposal;
 
     let mut text = format!(

@@ -4,10 +4,10 @@ use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
+use crate::status::{FollowedLog, InspectedWorkspace};
 use crate::workspace;
-use runi_catalog::Catalog;
-use runi_catalog::pages::{self, ASSETS, PageName};
-use runi_io::run_log::RunLog;
+use runi_catalog::local::LocalSite;
+use runi_catalog::pages::{ASSETS, Hosting, PageContext, PageName};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
@@ -17,14 +17,9 @@ pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Ex
     let (workspace, pipelines) =
         workspace::select_pipelines(global, &[], DataFormat::Human, shell)?;
     let root = workspace::root(global)?;
-    let environment = workspace.environment();
-    let catalog = Catalog::new(
-        &workspace.manifest().name,
-        &environment.name,
-        environment.outputs.as_deref(),
-        &pipelines,
-    );
-    let records = RunLog::at(&root).records()?;
+    let options = workspace::run_options(global, &workspace, &root, &pipelines);
+    let log = FollowedLog::open(&root, &workspace.environment().name)?;
+    let rated = InspectedWorkspace::read(&workspace, &pipelines, &options)?.rate(&log);
 
     let out = global.directory().join(out);
     let mut earlier = earlier_files(&out)?;
@@ -37,7 +32,24 @@ pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Ex
     ASSETS
         .iter()
         .try_for_each(|asset| write(asset.name, asset.text))?;
-    pages::write_all(&catalog, &records, SystemTime::now(), &mut write)?;
+
+    let context = PageContext {
+        hosting: Hosting::Files,
+        now: SystemTime::now(),
+        allows: &|_, _, _| true,
+    };
+    let site = LocalSite {
+        rated: &rated,
+        runs: &log.runs,
+        active: &[],
+    };
+    for file in BTreeSet::from_iter(site.files(&context)) {
+        if let Some(page) = PageName::parse(&file).and_then(|name| site.render(&context, name, ""))
+        {
+            write(&file, &page)?;
+        }
+    }
+
     for name in earlier {
         std::fs::remove_file(out.join(&name))
             .map_err(CommandError::io("remove", out.join(&name)))?;
@@ -48,7 +60,7 @@ pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Ex
         "Built",
         &format!(
             "the pages of {}; open this file in a browser",
-            plural(catalog.datasets.len() as u64, "dataset")
+            plural(rated.catalog.datasets.len() as u64, "dataset")
         ),
     );
     shell.print(&out.join(PageName::Datasets.file()).display().to_string());

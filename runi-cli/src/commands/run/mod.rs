@@ -16,6 +16,7 @@ use crate::render::run::to_text;
 use crate::render::status::run_name;
 use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone, write_stderr};
+use crate::status::loaded_intervals;
 use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
@@ -28,7 +29,6 @@ use runi_io::commit::RecoveredCommits;
 use runi_io::dataset::Resolution;
 use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_lang::workspace::{MissingRequirements, RunnableScenarios};
-use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::record::{NotRun, NotRunReason, RunRecord, RunStatus};
 use runi_sbom::{
@@ -264,7 +264,7 @@ pub(super) fn exec(
     note_local_streams(args, pipelines, shell);
 
     let runner = Runner::new(pipelines, &options, &request)?;
-    let mut reporter = RunReporter::new(exports, args, global, shell);
+    let mut reporter = RunReporter::new(exports, &root, args, global, shell);
     let summary = runner.run(&mut |event| reporter.report(event));
     if let Some(executors) = &executors
         && args.distribution.listen.is_some()
@@ -284,7 +284,7 @@ pub(super) fn exec(
     if is_json {
         let mut report = to_json(&summary, args);
         if global.slice.is_some() && summary.category().is_none() {
-            report["stale_intervals"] = json!(find_stale_intervals(pipelines, &options, shell));
+            add_intervals(&mut report, pipelines, &options, shell);
         }
         shell.print_json(&report)?;
     }
@@ -558,21 +558,19 @@ fn sign_runs(
     Ok(())
 }
 
-/// The intervals for which the cluster has to start further runs. A slice has only one scenario.
-fn find_stale_intervals(
-    pipelines: &[Pipeline],
-    options: &RunOptions,
-    shell: &Shell,
-) -> Vec<Interval> {
+/// Tells a cluster which intervals are loaded, and for which of them it has to start further runs. A
+/// slice has only one scenario.
+fn add_intervals(report: &mut Value, pipelines: &[Pipeline], options: &RunOptions, shell: &Shell) {
     let Some(pipeline) = pipelines.first() else {
-        return Vec::new();
+        return;
     };
 
     // The run has committed its rows, and the next one looks again.
-    stale_intervals(pipeline, options).unwrap_or_else(|error| {
-        shell.warn(&format!("cannot tell which intervals are stale: {error}"));
-        Vec::new()
-    })
+    match stale_intervals(pipeline, options) {
+        Ok(stale) => report["stale_intervals"] = json!(stale),
+        Err(error) => shell.warn(&format!("cannot tell which intervals are stale: {error}")),
+    }
+    report["loaded_intervals"] = json!(loaded_intervals(pipeline, options));
 }
 
 fn to_json(summary: &RunnerSummary, args: &RunArgs) -> Value {

@@ -5,6 +5,7 @@ use super::{RunArgs, not_run_reason, print_errors};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::intervals::print_notice;
+use crate::live::{LiveReporter, LiveTarget};
 use crate::progress::ProgressThread;
 use crate::render::distribution;
 use crate::render::profile::profile_table;
@@ -13,12 +14,16 @@ use crate::render::status::{fresh_line, run_name};
 use crate::render::text::{elapsed, indent, number};
 use crate::shell::{Shell, StatusTone, status_line};
 use crate::telemetry::TelemetryExporter;
+use runi_catalog::local::ActiveRun;
 use runi_engine::run::{InputProgress, RunOutcome};
 use runi_engine::runner::{RunnerEvent, RunnerSummary};
 use runi_engine::status::Status;
 use runi_model::diagnostics::run::RULE_FAILED;
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRunReason, RunRecord, RunStatus};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +34,10 @@ pub(super) struct RunReporter<'a> {
     args: &'a RunArgs,
     global: &'a GlobalArgs,
     shell: &'a Shell,
+    /// It is dropped before `exports`, which then writes the final metrics.
+    live: LiveReporter,
+    /// The interval of each scenario's current run, by slug.
+    intervals: BTreeMap<String, Option<Interval>>,
     exports: TelemetryExporter<'a>,
     /// Whether stdout gets the report for people.
     is_shown: bool,
@@ -42,11 +51,22 @@ pub(super) struct RunReporter<'a> {
 impl<'a> RunReporter<'a> {
     pub(super) fn new(
         exports: TelemetryExporter<'a>,
+        root: &Path,
         args: &'a RunArgs,
         global: &'a GlobalArgs,
         shell: &'a Shell,
     ) -> Self {
+        let target = match global.slice {
+            Some(_) => LiveTarget::Agent,
+            None => LiveTarget::Workspace {
+                root: root.to_owned(),
+                metrics: exports.metrics_file.clone(),
+            },
+        };
+
         Self {
+            live: LiveReporter::new(target),
+            intervals: BTreeMap::new(),
             args,
             global,
             shell,
@@ -69,6 +89,7 @@ impl<'a> RunReporter<'a> {
                 print_notice(pipeline, notice, self.global, self.shell);
             }
             RunnerEvent::Due { pipeline, run } => {
+                self.intervals.insert(pipeline.slug.clone(), run.interval);
                 let reason = run.status.as_ref().and_then(Status::reason);
                 if let Some(reason) = reason.filter(|_| self.global.verbose > 0) {
                     let text = format!("{}: {reason}", run_name(&pipeline.slug, run.interval));
@@ -77,6 +98,15 @@ impl<'a> RunReporter<'a> {
             }
             RunnerEvent::Started { pipeline, progress } => {
                 self.exports.started(pipeline, progress);
+                let run = ActiveRun {
+                    run_id: progress.run_id().unwrap_or_default().to_string(),
+                    slug: pipeline.slug.clone(),
+                    environment: pipeline.environment.clone(),
+                    interval: self.intervals.get(&pipeline.slug).copied().flatten(),
+                    ..ActiveRun::default()
+                };
+                self.live.started(run, progress);
+
                 let attempt = (pipeline.slug.clone(), Arc::clone(progress), Instant::now());
                 self.running.push(attempt);
             }
@@ -102,6 +132,7 @@ impl<'a> RunReporter<'a> {
     fn finished(&mut self, pipeline: &Pipeline, outcome: &RunOutcome, retry_in: Option<Duration>) {
         let record = &outcome.record;
         self.running.retain(|(slug, ..)| *slug != pipeline.slug);
+        self.live.finished(&pipeline.slug);
         self.exports.finished(record, retry_in.is_some());
 
         if self.global.verbose > 0 {

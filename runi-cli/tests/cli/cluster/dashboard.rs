@@ -97,6 +97,30 @@ impl Cluster {
         let (status, _, text) = send(&self.browser(), "GET", &address, &[("cookie", &cookie)], "");
         (status, text)
     }
+
+    /// The status and the text of the response to a form on the dashboard.
+    pub(super) fn submit(&self, account: &str, form: &str) -> (u16, String) {
+        let origin = format!("https://{}", self.own_credentials().address);
+        self.submit_from(Some(&origin), account, form)
+    }
+
+    pub(super) fn submit_from(
+        &self,
+        origin: Option<&str>,
+        account: &str,
+        form: &str,
+    ) -> (u16, String) {
+        let address = format!(
+            "https://{}/dashboard/action.html",
+            self.own_credentials().address
+        );
+        let cookie = format!("__Host-runi={}", self.token_of(account));
+        let mut headers = vec![("cookie", cookie.as_str())];
+        headers.extend(origin.map(|origin| ("origin", origin)));
+
+        let (status, _, text) = send(&self.browser(), "POST", &address, &headers, form);
+        (status, text)
+    }
 }
 
 #[test]
@@ -326,6 +350,9 @@ fn check_page_visibility(cluster: &Cluster, ours: &Value, theirs: &Value) {
         "herds.html",
         "nodes.html",
         "cost.html",
+        "graph.html",
+        "intervals.html",
+        "plans.html",
         &dataset,
         &columns,
         &run,
@@ -353,11 +380,12 @@ fn check_page_visibility(cluster: &Cluster, ours: &Value, theirs: &Value) {
     for name in [dataset, columns, run] {
         assert_eq!(cluster.page("ada", &name).0, 404, "{name}");
     }
+    let page = cluster
+        .page("ada", "index.html?health=upstream&find=THEIRS")
+        .1;
     assert!(
-        cluster
-            .page("ada", "index.html?health=failed&find=THEIRS")
-            .1
-            .contains("upstream scenario")
+        page.contains("an upstream dataset of another herd") && !page.contains("ours.csv"),
+        "{page}"
     );
     assert!(
         cluster

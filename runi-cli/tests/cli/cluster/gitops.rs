@@ -90,6 +90,15 @@ fn only_good_commits_of_a_branch_are_applied() {
     );
     space.commit("an error");
     sync(1, "features/all.dsl:");
+    let metrics = cluster.metrics();
+    assert_eq!(
+        super::usage::sum(&metrics, &["runi_gitops_state", "state=\"failed\""]),
+        1.0
+    );
+    assert!(
+        metrics.contains("runi_gitops_poll_age_seconds{"),
+        "{metrics}"
+    );
     git(root, &["reset", "-q", "--hard", &first]);
     space.write("golden/out.csv", "id\n8\n");
     space.commit("a test fails");

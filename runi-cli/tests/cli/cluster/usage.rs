@@ -112,12 +112,16 @@ fn every_shipped_metric_exists(metrics: &str) {
         let text =
             std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file))
                 .unwrap();
-        // This cluster runs neither streams nor executors. Their tests check these names.
+        // This cluster has no streams, executors, branches, intervals or active runs. Their tests
+        // check these names.
         let used: BTreeSet<&str> = name
             .find_iter(&text)
             .map(|found| found.as_str())
             .filter(|name| !name.starts_with("runi_stream_"))
             .filter(|name| !name.starts_with("runi_distributed_"))
+            .filter(|name| !name.starts_with("runi_gitops_"))
+            .filter(|name| !name.starts_with("runi_active_") || *name == "runi_active_runs")
+            .filter(|name| *name != "runi_dataset_missing_intervals")
             .collect();
         assert!(
             used.len() > 5 && used.is_subset(&known),

@@ -93,6 +93,21 @@ fn has_read_nothing(record: &str) -> bool {
     record.is_ok_and(|record| record.rows_read() == 0 && record.outputs.is_empty())
 }
 
+/// `sizes` are those of the parts of a report, in bytes.
+fn check_report_size(sizes: [usize; 4], output: Option<&api::JobOutput>) -> Result<(), Status> {
+    if sizes.iter().any(|size| *size > MAX_RECORD) {
+        return Err(Status::invalid_argument(format!(
+            "a run record must not exceed {MAX_RECORD} bytes"
+        )));
+    }
+    if output.is_some_and(|output| output.encoded_len() > MAX_JOB) {
+        return Err(Status::invalid_argument(format!(
+            "job output must not exceed {MAX_JOB} bytes"
+        )));
+    }
+    Ok(())
+}
+
 fn reassigned() -> Status {
     Status::failed_precondition("the run was reassigned, or has already finished")
 }
@@ -228,7 +243,9 @@ impl api::agents_server::Agents for AgentsService {
     ) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
         let progress = request.into_inner();
-        if progress.record.len() > MAX_RECORD || progress.domain.len() > MAX_REASON {
+        if progress.record.len().max(progress.snapshot.len()) > MAX_RECORD
+            || progress.domain.len() > MAX_REASON
+        {
             return Err(Status::invalid_argument(format!(
                 "a run record must not exceed {MAX_RECORD} bytes"
             )));
@@ -236,7 +253,10 @@ impl api::agents_server::Agents for AgentsService {
         loop {
             let (run, revision) = self.own_run(progress.attempt.as_ref(), &name).await?;
             if run.following.is_none() {
-                return Err(Status::invalid_argument("the run is not a stream"));
+                let snapshot = serde_json::from_str(&progress.snapshot)
+                    .map_err(|_| Status::invalid_argument("`snapshot` is invalid"))?;
+                self.0.live.set_progress(&run, snapshot);
+                return Ok(Response::new(api::Acknowledged {}));
             }
             if self.0.runs.save_progress(run, revision, &progress).await? {
                 return Ok(Response::new(api::Acknowledged {}));
@@ -342,24 +362,20 @@ impl api::agents_server::Agents for AgentsService {
             stale_intervals,
             output,
             is_agent_fault,
+            loaded_intervals,
         } = request.into_inner();
 
         let usage = usage.unwrap_or_default();
-        let stale_bytes: usize = stale_intervals.iter().map(|text| text.len() + 1).sum();
-        let sizes = [record.len(), work.len(), usage.encoded_len(), stale_bytes];
-        if sizes.iter().any(|size| *size > MAX_RECORD) {
-            return Err(Status::invalid_argument(format!(
-                "a run record must not exceed {MAX_RECORD} bytes"
-            )));
-        }
-        if output
-            .as_ref()
-            .is_some_and(|output| output.encoded_len() > MAX_JOB)
-        {
-            return Err(Status::invalid_argument(format!(
-                "job output must not exceed {MAX_JOB} bytes"
-            )));
-        }
+        let interval_bytes = (stale_intervals.iter().map(|text| text.len() + 1))
+            .chain(loaded_intervals.iter().map(|range| range.encoded_len() + 1))
+            .sum();
+        let sizes = [
+            record.len(),
+            work.len(),
+            usage.encoded_len(),
+            interval_bytes,
+        ];
+        check_report_size(sizes, output.as_ref())?;
 
         let reason: String = reason.chars().take(MAX_REASON).collect();
         let state = State::try_from(state).unwrap_or_default();
@@ -382,6 +398,7 @@ impl api::agents_server::Agents for AgentsService {
 
             run.record.clone_from(&record);
             run.stale_intervals.clone_from(&stale_intervals);
+            run.loaded_intervals.clone_from(&loaded_intervals);
 
             let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
             let cause = match state {

@@ -65,6 +65,7 @@ pub(super) fn change(
             String::new()
         },
         title: format!("the artifact {}{commit}", plan.artifact),
+        artifact: plan.artifact.clone(),
         effects: effects(plan, previous),
     }
 }

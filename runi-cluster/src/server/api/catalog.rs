@@ -8,11 +8,12 @@ use crate::auth::caller::Caller;
 use crate::catalog::cache::CurrentCatalogs;
 use crate::catalog::{deliveries, metadata};
 use crate::deploy::deployment::Deployment;
+use crate::scheduling::status::rate;
 use crate::server::cluster::Cluster;
 use crate::store::keys::EnvironmentId;
 use crate::store::keys::HerdId;
 use runi_api::v1 as api;
-use runi_catalog::{Catalog, Dataset};
+use runi_catalog::{Catalog, Dataset, DatasetRow};
 use runi_lang::workspace::Permission;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,9 +29,6 @@ fn parse_page_token(token: &str) -> Option<(&str, &str, usize)> {
     let (deployment, scenario) = rest.rsplit_once('/')?;
     Some((deployment, scenario, sink.parse().ok()?))
 }
-
-/// A catalog, the index of a dataset in it, and the dataset.
-type DatasetRef<'c> = (&'c Catalog, usize, &'c Dataset);
 
 pub(super) async fn list_datasets(
     cluster: &Cluster,
@@ -87,24 +85,24 @@ pub(super) async fn list_datasets(
     }
 
     let (mut datasets, mut last) = (Vec::new(), String::new());
-    let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
-    for catalog in &catalogs {
-        let is_wanted = |dataset: &&Dataset| {
-            readable.contains(&herd_of(catalog, dataset))
-                && (herd.is_empty() || dataset.herd == herd)
+    let access = cluster.auth.access(&caller)?;
+    let allows = access.memoized();
+    for rated in &rate(&cluster.barn, &catalogs)? {
+        let is_wanted = |row: &DatasetRow<'_>| {
+            row.allows(&allows, Permission::ReadCatalog)
+                && (herd.is_empty() || row.dataset.herd == herd)
         };
-        let id = EnvironmentId::new(&catalog.workspace, &catalog.environment);
+        let id = EnvironmentId::new(&rated.catalog.workspace, &rated.catalog.environment);
         let key: &str = id.as_ref();
-        let mut written: BTreeMap<&str, Vec<&Dataset>> = BTreeMap::new();
-        for dataset in catalog.datasets.iter().filter(is_wanted) {
-            dataset
-                .writer
-                .iter()
-                .for_each(|writer| written.entry(&writer.scenario).or_default().push(dataset));
+        let mut written: BTreeMap<&str, Vec<DatasetRow<'_>>> = BTreeMap::new();
+        for row in rated.rows().filter(is_wanted) {
+            if let Some(writer) = &row.dataset.writer {
+                written.entry(&writer.scenario).or_default().push(row);
+            }
         }
 
         for (name, own) in written {
-            for (sink, dataset) in own
+            for (sink, row) in own
                 .into_iter()
                 .enumerate()
                 .filter(|(sink, _)| (key, name, *sink) > after)
@@ -115,7 +113,7 @@ pub(super) async fn list_datasets(
                         next_page_token: last,
                     }));
                 }
-                datasets.push(deliveries::dataset_to_api(&cluster.barn, catalog, dataset)?);
+                datasets.push(deliveries::dataset_to_api(&cluster.barn, row, &allows)?);
                 last = format!("{key}/{name}/{sink}");
             }
         }
@@ -143,28 +141,26 @@ pub(super) async fn current_catalogs(cluster: &Cluster) -> Result<Vec<Arc<Catalo
 }
 
 /// Finds a dataset. Returns `NOT_FOUND` if the caller may not see it.
-pub(super) fn visible_dataset<'c>(
+fn visible_dataset<'c>(
     cluster: &Cluster,
     catalogs: &'c [Arc<Catalog>],
     id: &str,
     caller: &Caller,
-) -> Result<DatasetRef<'c>, Status> {
+) -> Result<(&'c Catalog, &'c Dataset), Status> {
     let missing = || {
         Status::not_found(format!(
             "the dataset `{id}` does not exist, or you do not have access to it"
         ))
     };
-    let found = catalogs.iter().find_map(|catalog| {
-        catalog
-            .find(id)
-            .map(|(index, dataset)| (&**catalog, index, dataset))
-    });
+    let found = catalogs
+        .iter()
+        .find_map(|catalog| catalog.find(id).map(|(_, dataset)| (&**catalog, dataset)));
     let found = found.ok_or_else(missing)?;
     if is_allowed(
         cluster,
         caller,
         Permission::ReadCatalog,
-        &herd_of(found.0, found.2),
+        &herd_of(found.0, found.1),
     )? {
         Ok(found)
     } else {
@@ -178,8 +174,7 @@ pub(super) async fn get_dataset(
 ) -> RpcResult<api::DatasetDetails> {
     let caller = caller(&request)?;
     let catalogs = current_catalogs(cluster).await?;
-    let (catalog, _, dataset) =
-        visible_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
+    let (catalog, dataset) = visible_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
 
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
     let is_visible = |other: &&Dataset| readable.contains(&herd_of(catalog, other));
@@ -216,8 +211,13 @@ pub(super) async fn get_dataset(
     });
 
     let barn = &cluster.barn;
+    let access = cluster.auth.access(&caller)?;
+    let rated = rate(barn, &catalogs)?;
+    let row = rated.iter().find_map(|rated| rated.find(&dataset.id));
+    let described = row.map(|row| deliveries::dataset_to_api(barn, row, &access.memoized()));
+
     Ok(Response::new(api::DatasetDetails {
-        dataset: Some(deliveries::dataset_to_api(barn, catalog, dataset)?),
+        dataset: described.transpose()?,
         owner: dataset.owner().to_owned(),
         columns: columns.collect(),
         upstream: ids(&dataset.upstream),
@@ -228,7 +228,7 @@ pub(super) async fn get_dataset(
 }
 
 /// The herds with datasets in which the caller has `permission`.
-pub(super) fn herds_with(
+fn herds_with(
     cluster: &Cluster,
     caller: &Caller,
     permission: Permission,
@@ -249,7 +249,7 @@ pub(super) fn herds_with(
     Ok(herds)
 }
 
-pub(super) fn herd_of(catalog: &Catalog, dataset: &Dataset) -> HerdId {
+fn herd_of(catalog: &Catalog, dataset: &Dataset) -> HerdId {
     HerdId::new(&dataset.herd, &catalog.environment)
 }
 
@@ -265,7 +265,7 @@ pub(super) async fn list_dataset_runs(
     } = request.into_inner();
 
     let catalogs = current_catalogs(cluster).await?;
-    let (catalog, _, dataset) = visible_dataset(cluster, &catalogs, &id, &caller)?;
+    let (catalog, dataset) = visible_dataset(cluster, &catalogs, &id, &caller)?;
     cluster
         .auth
         .require(&caller, Permission::ReadRuns, &herd_of(catalog, dataset))
@@ -313,7 +313,7 @@ async fn change_annotation(
     text: Option<String>,
 ) -> RpcResult<api::Annotation> {
     let catalogs = current_catalogs(cluster).await?;
-    let (catalog, _, dataset) = visible_dataset(cluster, &catalogs, id, caller)?;
+    let (catalog, dataset) = visible_dataset(cluster, &catalogs, id, caller)?;
     let herd = herd_of(catalog, dataset);
     cluster
         .auth

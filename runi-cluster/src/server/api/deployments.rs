@@ -2,16 +2,18 @@
 
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
+use crate::catalog::intervals::INTERVALS;
 use crate::deploy::artifacts::Upload;
 use crate::deploy::deployment::{
-    DEPLOYMENTS, Deployment, ReleaseRecord, deployment_key, release_table,
+    DEPLOYMENTS, DeployedScenario, Deployment, ReleaseRecord, deployment_key, release_table,
 };
 use crate::scheduling::streams::StreamService;
 use crate::server::cluster::Cluster;
-use crate::store::BarnError;
-use crate::store::keys::HerdId;
+use crate::store::keys::{HerdId, ScenarioPath};
 use crate::store::runs::latest_run;
+use crate::store::{Barn, BarnError};
 use runi_api::v1 as api;
+use runi_catalog::IntervalRange;
 use runi_lang::workspace::Permission;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use tonic::{Request, Response, Status};
@@ -142,6 +144,31 @@ pub(super) async fn list_releases(
     }))
 }
 
+/// The intervals that a scenario lacks at the locations that it declares.
+fn missing_intervals(
+    barn: &Barn,
+    deployment: &Deployment,
+    name: &str,
+    deployed: &DeployedScenario,
+) -> Result<Vec<IntervalRange>, BarnError> {
+    if deployed.interval.is_none() {
+        return Ok(Vec::new());
+    }
+
+    let path = ScenarioPath::new(
+        &deployment.workspace,
+        &deployment.environment,
+        &deployed.herd,
+        name,
+    );
+    let mut record = INTERVALS
+        .key(&path.shared_track())
+        .value(barn)?
+        .unwrap_or_default();
+    record.ledger.retain_unit(deployed.interval);
+    Ok(record.ledger.missing())
+}
+
 pub(super) async fn list_scenarios(
     cluster: &Cluster,
     request: Request<api::ListScenariosRequest>,
@@ -168,7 +195,9 @@ pub(super) async fn list_scenarios(
                 .is_service()
                 .then(|| StreamService::load(barn, &deployment, name))
                 .transpose()?;
+            let missing = missing_intervals(barn, &deployment, name, deployed)?;
             scenarios.push(api::Scenario {
+                missing_intervals: missing.into_iter().map(IntervalRange::to_api).collect(),
                 restart: service.as_ref().and_then(StreamService::restart),
                 paused_by: service
                     .and_then(|service| service.paused_by)

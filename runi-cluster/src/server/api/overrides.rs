@@ -305,6 +305,7 @@ fn describe_change(
         revision,
         subject: new.key(),
         title,
+        artifact: String::new(),
         effects,
     };
     (change, action, detail)

@@ -232,43 +232,50 @@ pub(super) async fn list_runs(
         page_size,
         page_token,
     } = request.into_inner();
-    if !page_token.is_empty() && page_token.parse::<uuid::Uuid>().is_err() {
-        return Err(Status::invalid_argument("`page_token` is invalid"));
-    }
-
-    let size = self::page_size(page_size);
-    cluster.barn.catch_up().await?;
     let is_wanted = |run: &Run| {
         (workspace.is_empty() || run.workspace == workspace)
             && (scenario.is_empty() || run.scenario == scenario)
     };
-    let revision = cluster.barn.revision()?;
-    let (mut runs, mut before) = (Vec::new(), page_token);
-    let access = cluster.auth.access(&caller)?;
+
+    cluster.barn.catch_up().await?;
+    let size = self::page_size(page_size);
+    find_runs(cluster, &caller, page_token, size, is_wanted).map(Response::new)
+}
+
+/// One page of the runs that the caller may see, newest first. `before` is a page token.
+pub(super) fn find_runs(
+    cluster: &Cluster,
+    caller: &Caller,
+    mut before: String,
+    size: usize,
+    is_wanted: impl Fn(&Run) -> bool,
+) -> Result<api::ListRunsResponse, Status> {
+    if !before.is_empty() && before.parse::<uuid::Uuid>().is_err() {
+        return Err(Status::invalid_argument("`page_token` is invalid"));
+    }
+
+    let mut found = api::ListRunsResponse {
+        revision: cluster.barn.revision()?,
+        ..api::ListRunsResponse::default()
+    };
+    let access = cluster.auth.access(caller)?;
 
     loop {
         let entries = RUNS.rows_before(&cluster.barn, &before, MAX_PAGE)?;
         for entry in &entries {
             let run: Run = entry.decode()?;
             if is_wanted(&run) && access.allows(Permission::ReadRuns, &HerdId::of(&run)) {
-                if runs.len() == size {
-                    return Ok(Response::new(api::ListRunsResponse {
-                        runs,
-                        next_page_token: before,
-                        revision,
-                    }));
+                if found.runs.len() == size {
+                    found.next_page_token = before;
+                    return Ok(found);
                 }
-                runs.push(run);
+                found.runs.push(run);
             }
             entry.id().clone_into(&mut before);
         }
 
         if entries.len() < MAX_PAGE {
-            return Ok(Response::new(api::ListRunsResponse {
-                runs,
-                next_page_token: String::new(),
-                revision,
-            }));
+            return Ok(found);
         }
     }
 }
@@ -367,9 +374,12 @@ pub(super) async fn get_run(
 ) -> RpcResult<Run> {
     let caller = caller(&request)?;
     cluster.barn.catch_up().await?;
-    Ok(Response::new(
-        visible_run(cluster, &request.into_inner().id, &caller)?.0,
-    ))
+
+    let (mut run, _) = visible_run(cluster, &request.into_inner().id, &caller)?;
+    if let Some(progress) = cluster.live.progress(&run) {
+        run.progress = serde_json::to_string(&progress).map_err(std::io::Error::from)?;
+    }
+    Ok(Response::new(run))
 }
 
 pub(super) async fn explain_run(

@@ -64,6 +64,10 @@ impl BranchSyncer {
             Err(error) if is_transient(&error) => return Err(error),
             Err(error) => set(&mut progress, State::Failed, error.message()),
         }
+        if progress.unreachable.is_empty() {
+            self.cluster.live.record_poll(&repository.id);
+        }
+
         // Most syncs find nothing new, and an applied plan stores its own progress.
         while repository.progress.as_ref() != Some(&progress)
             && let Some(transaction) = self.report(&repository, &progress)?

@@ -10,7 +10,7 @@ use runi_io::StorageError;
 use runi_io::connector::{Connectors, contract_of, read_all};
 use runi_io::source::SourceSpec;
 use runi_model::contract::{Contract, OnFail};
-use runi_model::ir::{DataLocation, METADATA, SinkNode, VALID_FROM, VALID_TO};
+use runi_model::ir::{DataLocation, MetadataColumn, SinkNode, VALID_FROM, VALID_TO};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -85,7 +85,7 @@ impl HistoryTable {
         let mut contract = contract_of(&sink.name, schema);
         contract
             .fields
-            .retain(|field| !METADATA.contains(&field.name.as_str()));
+            .retain(|field| !MetadataColumn::is_reserved(&field.name));
         contract.drift.missing = OnFail::Warn;
         contract.drift.retyped = OnFail::Warn;
 

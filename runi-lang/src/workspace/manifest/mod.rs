@@ -72,6 +72,9 @@ pub struct WorkspaceManifest {
     /// `[privacy] inference = "deny"`: the rows of an output must not depend on sensitive values
     /// that it does not contain.
     pub denies_inference: bool,
+    /// `[lineage] records = true`: each row of an output stores its run, stage and source position.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub record_lineage: bool,
     /// The manually maintained part of the record of processing activities.
     pub processing: ProcessingDetails,
     pub packages: BTreeMap<String, PackageSource>,
@@ -108,6 +111,7 @@ impl Default for WorkspaceManifest {
             environments: BTreeMap::from([(dev.name.clone(), dev)]),
             lints: BTreeMap::new(),
             denies_inference: false,
+            record_lineage: false,
             processing: ProcessingDetails::default(),
             packages: BTreeMap::new(),
             plugins: BTreeMap::new(),

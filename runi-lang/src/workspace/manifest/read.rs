@@ -46,6 +46,7 @@ pub fn read(path: &str, text: &str) -> ParsedManifest {
         "packages",
         "plugins",
         "privacy",
+        "lineage",
         "compatibility",
         "keys",
         "policy",
@@ -66,6 +67,9 @@ pub fn read(path: &str, text: &str) -> ParsedManifest {
     manifest.keys = trust::read_keys(&mut reader, &root);
     manifest.policy = trust::read_policy(&mut reader, &root);
     manifest.sigstore = trust::read_sigstore(&mut reader, &root);
+    if let Some(lineage) = reader.section(&root, "lineage", &["records"]) {
+        manifest.record_lineage = reader.boolean(lineage, "records").unwrap_or_default();
+    }
     if let Some(publish) = reader.section(&root, "publish", &["registry"]) {
         manifest.registry = reader
             .string(publish, "registry")

@@ -2,7 +2,11 @@
 //! caller has `read:metrics`.
 //!
 //! Herd series are derived from the replicated state, so they are identical on all servers and
-//! survive restarts and elections.
+//! survive restarts and elections. Only the leader has the live counters of batch runs, and the time
+//! of the last GitOps poll.
+
+mod datasets;
+mod gitops;
 
 use super::cluster::Cluster;
 use crate::auth::caller::Caller;
@@ -20,7 +24,9 @@ use crate::util::seconds_now;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
 use runi_lang::workspace::Permission;
+use runi_model::record::RunProgress;
 use runi_telemetry::metrics::{Metric, Metrics};
+use runi_telemetry::{ScenarioLabels, describe_active_runs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -274,6 +280,9 @@ fn add_herd_metrics(
         }
     }
 
+    datasets::add_metrics(cluster, &access.memoized(), metrics)?;
+    gitops::add_metrics(cluster, caller, &scenarios, metrics)?;
+
     let names = scenarios.iter().map(|scenario| scenario.herd.as_str());
     let names = names.chain(declared.keys().map(HerdId::name));
     let mut active: BTreeMap<&str, Vec<Run>> = names.map(|name| (name, Vec::new())).collect();
@@ -283,10 +292,31 @@ fn add_herd_metrics(
             runs.push(run);
         }
     }
-    active
-        .iter()
-        .for_each(|(herd, runs)| add_queue_metrics(herd, runs, metrics));
+    for (herd, runs) in &active {
+        add_queue_metrics(herd, runs, metrics);
+        add_progress_metrics(cluster, runs, metrics);
+    }
     Ok(())
+}
+
+fn add_progress_metrics(cluster: &Cluster, runs: &[Run], metrics: &mut Metrics) {
+    let mut by_scenario: BTreeMap<ScenarioLabels, Vec<RunProgress>> = BTreeMap::new();
+    for run in runs {
+        let scenario = ScenarioLabels {
+            herd: run.herd.clone(),
+            workspace: run.workspace.clone(),
+            environment: run.environment.clone(),
+            name: run.scenario.clone(),
+        };
+        by_scenario
+            .entry(scenario)
+            .or_default()
+            .extend(cluster.live.progress(run));
+    }
+
+    for (scenario, runs) in &by_scenario {
+        describe_active_runs(scenario, runs, metrics);
+    }
 }
 
 fn add_queue_metrics(herd: &str, runs: &[Run], metrics: &mut Metrics) {

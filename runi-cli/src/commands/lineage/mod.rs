@@ -1,6 +1,8 @@
 //! `runi lineage`: shows where output columns come from, or what uses a column.
 
-use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
+mod trace;
+
+use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs, values};
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
 use crate::shell::Shell;
@@ -17,9 +19,10 @@ Examples:
   runi lineage
   runi lineage clean-orders --column amount
   runi lineage --impact Order.amount
+  runi lineage out/orders.parquet --row order_id=1001
   runi lineage --format dot | dot -Tsvg > lineage.svg")]
 pub(crate) struct LineageArgs {
-    /// Scenarios to show (default: all)
+    /// Scenarios to show (default: all); with --row, one dataset
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
     #[command(flatten)]
@@ -31,6 +34,9 @@ pub(crate) struct LineageArgs {
     /// in Order.amount
     #[arg(long, value_name = "COLUMN", conflicts_with_all = ["column", "scenarios", "exclude"])]
     pub impact: Option<String>,
+    /// Trace the rows with this key back to their sources; repeat it for a composite key
+    #[arg(long, value_name = "COLUMN=VALUE", value_parser = values::key_value, requires = "scenarios", conflicts_with_all = ["column", "impact", "exclude"])]
+    pub row: Vec<(String, String)>,
     /// Output format
     #[arg(long, value_enum, default_value_t = LineageFormat::Human, value_name = "FORMAT")]
     pub format: LineageFormat,
@@ -53,6 +59,10 @@ pub(super) fn exec(
         LineageFormat::Json => DataFormat::Json,
         _ => DataFormat::Human,
     };
+    if !args.row.is_empty() {
+        return trace::exec(args, error_format, global, shell);
+    }
+
     let selectors = args.exclusions.apply(&args.scenarios);
     let (_, mut pipelines) = workspace::select_pipelines(global, &selectors, error_format, shell)?;
     if let Some(name) = &args.impact {
@@ -117,7 +127,7 @@ fn impact(
         LineageFormat::Human => shell.print(&lineage::impact(&hits)),
         LineageFormat::Dot | LineageFormat::Mermaid => {
             return Err(CommandError::usage("`--impact` prints text or JSON")
-                .hint("`runi dashboard --out DIR` draws the lineage of each column"));
+                .hint("`runi dashboard` draws the lineage of each column"));
         }
     }
     Ok(Exit::Ok)

@@ -1,0 +1,179 @@
+//! Collects what the status of a workspace's datasets is derived from: its catalog, the state of its
+//! datasets, and its run log.
+
+use crate::comparison;
+use crate::error::CommandError;
+use runi_catalog::local::{RecentRuns, StoredStatus};
+use runi_catalog::{Catalog, IntervalRange, RatedCatalog};
+use runi_engine::run::RunOptions;
+use runi_engine::runner::{Runner, RunnerRequest, ScenarioPlan};
+use runi_engine::status::{ScenarioState, StaleReason, Status};
+use runi_io::run_log::{LogEntry, RunLog};
+use runi_lang::workspace::Workspace;
+use runi_model::ir::Pipeline;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// The run log of one environment, read incrementally.
+pub(crate) struct FollowedLog {
+    log: RunLog,
+    environment: String,
+    offset: u64,
+    pub runs: RecentRuns,
+}
+
+impl FollowedLog {
+    pub(crate) fn open(root: &Path, environment: &str) -> Result<Self, CommandError> {
+        let mut log = Self {
+            log: RunLog::at(root),
+            environment: environment.to_owned(),
+            offset: 0,
+            runs: RecentRuns::new(environment),
+        };
+        log.update()?;
+        Ok(log)
+    }
+
+    /// Reads the new lines. Returns whether anything has changed.
+    pub(crate) fn update(&mut self) -> Result<bool, CommandError> {
+        let end = self.log.read_from(self.offset, |entry| match entry {
+            LogEntry::Run(record) => self.runs.add(*record),
+            LogEntry::Alerts(run, alerts) => self.runs.add_alerts(&run, alerts),
+            LogEntry::Unreadable => {}
+        })?;
+
+        let Some(end) = end else {
+            (self.offset, self.runs) = (0, RecentRuns::new(&self.environment));
+            return self.update().map(|_| true);
+        };
+        Ok(std::mem::replace(&mut self.offset, end) != end)
+    }
+}
+
+/// A catalog, with what the storage of its datasets says about each scenario.
+pub(crate) struct InspectedWorkspace {
+    catalog: Arc<Catalog>,
+    stored: BTreeMap<String, StoredStatus>,
+}
+
+impl InspectedWorkspace {
+    /// Reads the state of the datasets of `pipelines`.
+    pub(crate) fn read(
+        workspace: &Workspace,
+        pipelines: &[Pipeline],
+        options: &RunOptions,
+    ) -> Result<Self, CommandError> {
+        // The names of changed inputs would take reading the whole run log again.
+        let request = RunnerRequest {
+            now: comparison::now(),
+            names_inputs: false,
+            ..RunnerRequest::default()
+        };
+        let plans = Runner::new(pipelines, options, &request)?.preview();
+        Ok(Self::of_plans(workspace, pipelines, &plans, options))
+    }
+
+    /// As [`Self::read`], with the result of [`Runner::preview`].
+    pub(crate) fn of_plans(
+        workspace: &Workspace,
+        pipelines: &[Pipeline],
+        plans: &[(&Pipeline, ScenarioPlan)],
+        options: &RunOptions,
+    ) -> Self {
+        let (name, environment) = (&workspace.manifest().name, workspace.environment());
+        let mut catalog = Catalog::new(
+            name,
+            &environment.name,
+            environment.outputs.as_deref(),
+            pipelines,
+        );
+        catalog.load_code(|path| Some(workspace.text(path)?.to_string()));
+
+        let status = |(pipeline, plan): &(&Pipeline, ScenarioPlan)| {
+            (
+                pipeline.slug.clone(),
+                stored_status(pipeline, plan, options),
+            )
+        };
+        Self {
+            catalog: Arc::new(catalog),
+            stored: plans.iter().map(status).collect(),
+        }
+    }
+
+    pub(crate) fn rate(&self, log: &FollowedLog) -> RatedCatalog {
+        log.runs
+            .rate(&self.catalog, &self.stored, SystemTime::now())
+    }
+}
+
+/// The intervals that all outputs of a scenario contain, oldest first. Empty if they cannot be read.
+pub(crate) fn loaded_intervals(pipeline: &Pipeline, options: &RunOptions) -> Vec<IntervalRange> {
+    let state = pipeline
+        .interval
+        .and_then(|_| ScenarioState::load(pipeline, options).ok());
+    let spans = state.iter().flat_map(ScenarioState::spans);
+    let loaded = spans.filter(|span| span.code.is_some());
+    loaded
+        .map(|span| IntervalRange {
+            first: span.first,
+            last: span.last,
+        })
+        .collect()
+}
+
+fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions) -> StoredStatus {
+    let planned = plan
+        .runs
+        .iter()
+        .filter_map(|run| Some((run.interval, run.status.as_ref()?)));
+    let held = plan
+        .held
+        .iter()
+        .map(|(interval, status)| (Some(*interval), status));
+
+    let mut stored = StoredStatus {
+        loaded: loaded_intervals(pipeline, options),
+        ..StoredStatus::default()
+    };
+    for (interval, status) in planned.chain(held) {
+        match (interval, status) {
+            (None, Status::Fresh) => stored.exists = Some(true),
+            (None, Status::Missing) => stored.exists = Some(false),
+            // Without a schedule, nothing says that the last complete interval is due.
+            (Some(interval), Status::Missing) if pipeline.schedule.is_some() => {
+                stored.outdated = Some(format!("{interval} has not been loaded yet"));
+            }
+            (Some(interval), Status::Stale(StaleReason::InputsChanged(_))) => {
+                stored.stale.push(interval)
+            }
+            (_, Status::Stale(reason)) if is_problem(reason) => {
+                stored.outdated.get_or_insert_with(|| reason.to_string());
+            }
+            _ => {}
+        }
+    }
+    stored
+}
+
+/// Whether the outputs are known to be out of date, or cannot be checked. The other reasons only
+/// keep a run from being skipped.
+fn is_problem(reason: &StaleReason) -> bool {
+    match reason {
+        StaleReason::CodeChanged
+        | StaleReason::InputsChanged(_)
+        | StaleReason::OutputModified(_)
+        | StaleReason::Unavailable(_)
+        | StaleReason::Unreadable(_)
+        | StaleReason::EarlierInterval
+        | StaleReason::LoadedEarly => true,
+        StaleReason::Unversioned(_)
+        | StaleReason::Volatile(_)
+        | StaleReason::Stateless
+        | StaleReason::UnfinishedCommit
+        | StaleReason::Upstream(_)
+        | StaleReason::UnhashedInputs => false,
+    }
+}

@@ -1,0 +1,258 @@
+//! Missing intervals and their root cause in a cluster, live counters, and the dashboard's actions.
+
+use super::Cluster;
+use super::runs::endless;
+use super::tokens::two_herds;
+use super::usage::sum;
+use crate::health::{chain, day, eventually, write_day};
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// The status of each dataset, by its location.
+fn statuses(cluster: &Cluster, root: &Path) -> Value {
+    let datasets = cluster.json(root, &["cluster", "catalog"]);
+    let entry = |it: &Value| {
+        (
+            it["location"].as_str().unwrap().to_owned(),
+            it["status"].clone(),
+        )
+    };
+    Value::Object(datasets.as_array().unwrap().iter().map(entry).collect())
+}
+
+#[test]
+fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
+    let space = chain();
+    let roles = "oncall = { members = [\"@bob\"], can = [\"run\"] }\nviewer = [\"@dan\"]";
+    space.write(
+        "herds/chain.herd",
+        format!("name = \"chain\"\n[roles]\n{roles}\n"),
+    );
+    space.replace(
+        "features/chain.dsl",
+        "of the day\n",
+        "of the day\n  @schedule(\"0 0 29 2 *\")\n",
+    );
+
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.run(root, &["apply", "--wait"]);
+    ["bob", "dan"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
+    for day in &[2, 1, 0].map(day) {
+        cluster.run(
+            root,
+            &[
+                "runs", "trigger", "load+", "--start", day, "--end", day, "--wait",
+            ],
+        );
+    }
+
+    let found = statuses(&cluster, root);
+    let failed = day(1);
+    let day = json!([{"first": failed, "last": failed}]);
+    assert_eq!(
+        (
+            &found["out/load"]["health"],
+            &found["out/load"]["missingIntervals"]
+        ),
+        (&json!("failed"), &day)
+    );
+    assert_eq!(
+        (
+            &found["out/daily"]["health"],
+            &found["out/daily"]["missingIntervals"]
+        ),
+        (&json!("upstream"), &day)
+    );
+    assert!(
+        cluster
+            .text(root, &["runs", "ps"])
+            .contains(&format!("missing: {failed}"))
+    );
+
+    let metrics = cluster.metrics();
+    assert_eq!(sum(&metrics, &["runi_last_run_failed"]), 0.0);
+    assert_eq!(sum(&metrics, &["runi_dataset_missing_intervals"]), 3.0);
+    assert_eq!(
+        sum(
+            &metrics,
+            &["runi_dataset_status", "root_cause=\"out/load\""]
+        ),
+        3.0
+    );
+
+    let page = format!(
+        "dataset-{}.html",
+        found["out/report.csv"]["rootCause"].as_str().unwrap()
+    );
+    let offered = cluster.page("bob", &page).1;
+    assert!(
+        offered.contains(&format!("name=\"start\" value=\"{failed}\""))
+            && offered.contains("Given the file of the day")
+    );
+    assert!(!cluster.page("dan", &page).1.contains("<form"));
+
+    write_day(&space, 1, 1, 1);
+    let scenario = format!("back={page}&workspace=chain&environment=dev&scenario=load");
+    let backfill = format!("action=start&{scenario}&start={failed}&end={failed}&downstream=on");
+    check_who_may_submit(&cluster, &backfill);
+    eventually("the backfill", || {
+        let found = statuses(&cluster, root);
+        found
+            .as_object()?
+            .values()
+            .all(|it| it["health"] == "good")
+            .then_some(())
+    });
+    assert_eq!(space.text("out/report.csv"), "days\n3\n");
+    assert_eq!(
+        sum(&cluster.metrics(), &["runi_dataset_missing_intervals"]),
+        0.0
+    );
+
+    assert_eq!(
+        cluster.submit("bob", &format!("action=pause&{scenario}")).0,
+        303
+    );
+    assert!(cluster.page("bob", &page).1.contains("Resume the schedule"));
+    let audit = cluster.text(root, &["cluster", "audit"]);
+    for action in [&format!("from {failed} to {failed}"), "paused load"] {
+        assert!(
+            audit
+                .lines()
+                .any(|line| line.contains("bob") && line.contains(action)),
+            "{audit}"
+        );
+    }
+}
+
+fn check_who_may_submit(cluster: &Cluster, form: &str) {
+    for origin in [None, Some("https://example.com"), Some("null")] {
+        assert_eq!(
+            cluster.submit_from(origin, "bob", form).0,
+            403,
+            "{origin:?}"
+        );
+    }
+
+    let (status, page) = cluster.submit("dan", form);
+    assert!(status == 403 && page.contains("start:runs"), "{page}");
+    assert_eq!(
+        cluster
+            .submit("bob", &form.replace("&start=", "&start=x"))
+            .0,
+        400
+    );
+    assert_eq!(cluster.submit("bob", form).0, 303);
+}
+
+#[test]
+fn an_active_run_has_live_counters_and_can_be_cancelled() {
+    let space = endless();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply"]);
+    let file = cluster.account("ada");
+    cluster.text(
+        root,
+        &[
+            "cluster",
+            "auth",
+            "add",
+            "ada",
+            "--admin",
+            "--out",
+            file.to_str().unwrap(),
+        ],
+    );
+
+    let metrics = eventually("live counters", || {
+        let metrics = cluster.metrics();
+        let has_rows = metrics.contains("runi_active_stage_rows")
+            && sum(
+                &metrics,
+                &["runi_active_stage_rows", "stage=\"rows\"", "passed"],
+            ) == 3000.0;
+        has_rows.then_some(metrics)
+    });
+    assert_eq!(sum(&metrics, &["runi_active_read_rows"]), 3000.0);
+
+    let run = cluster.json(root, &["runs", "ps"])[0]["lastRun"]["id"].clone();
+    let (id, page) = (
+        run.as_str().unwrap(),
+        format!("run-{}.html", run.as_str().unwrap()),
+    );
+    let html = cluster.page("ada", &page).1;
+    for part in [
+        "<dt>Rows read</dt><dd>3,000",
+        "Timeline",
+        "Cancel the run",
+        "the artifact",
+    ] {
+        assert!(html.contains(part), "{part}: {html}");
+    }
+    assert!(
+        cluster
+            .page("ada", "runs.html?state=running")
+            .1
+            .contains(id)
+    );
+    assert!(!cluster.page("ada", "runs.html?state=failed").1.contains(id));
+
+    assert_eq!(
+        cluster
+            .submit("ada", &format!("action=cancel&id={id}&back={page}"))
+            .0,
+        303
+    );
+    eventually("the end of the run", || {
+        cluster
+            .page("ada", &page)
+            .1
+            .contains(">Retry<")
+            .then_some(())
+    });
+    assert!(!cluster.metrics().contains("runi_active_read_rows"));
+}
+
+#[test]
+fn a_pending_plan_shows_the_diff_of_visible_herds_and_can_be_approved() {
+    let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nviewer = [\"@dan\"]\n[approvals]\nrequired = 1";
+    let space = two_herds(roles).committed();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    ["bob", "dan"]
+        .iter()
+        .for_each(|name| cluster.add_account(root, name));
+
+    space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
+    space.replace("features/all.dsl", "out/theirs.csv", "out/private.csv");
+    let id = super::approvals::id(&cluster.says(root, &["apply"], 1, "has 0 of 1"));
+
+    let page = cluster.page("bob", "plans.html").1;
+    let line = |tag: &str, path: &str| {
+        page.split('<')
+            .any(|it| it.starts_with(tag) && it.contains(path))
+    };
+    assert!(
+        line("del ", "out/ours.csv") && line("ins ", "out/new.csv"),
+        "{page}"
+    );
+    assert!(
+        !page.contains("private") && !page.contains("theirs"),
+        "{page}"
+    );
+
+    let form = format!("action=approve&id={id}&back=plans.html");
+    assert_eq!(
+        [
+            cluster.submit("dan", &form).0,
+            cluster.submit("bob", &form).0
+        ],
+        [403, 303]
+    );
+    cluster.text(root, &["apply"]);
+}

@@ -1,0 +1,245 @@
+//! The health of datasets without a cluster, in `runi ls` and on the dashboard.
+
+use crate::support::Space;
+use runi_model::interval::{Interval, IntervalUnit};
+use runi_model::zone::Zone;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// The date that is this many days before yesterday.
+pub fn day(before: u16) -> String {
+    static YESTERDAY: LazyLock<Interval> = LazyLock::new(|| {
+        let now = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
+        IntervalUnit::Day.last_complete(now, Zone::default())
+    });
+    YESTERDAY.earlier_by(before).to_string()
+}
+
+/// The daily chain `load` → `clean` → `daily`, and `report`, which has no intervals. Of the last three
+/// days, the one in the middle fails.
+pub fn chain() -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"chain\"\n");
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  day  date\n  n    int64\n",
+    );
+    for (before, n) in [(2, 1), (1, 0), (0, 1)] {
+        write_day(&space, before, n, 1);
+    }
+
+    let copy = |name: &str, from: &str| {
+        format!(
+            "Scenario: {name}\n  @interval(day)\n  @source(type=delta, path=\"out/{from}\", contract=Row) as rows\n  \
+             @do select day, n from rows where day >= $start and day < $end\n  \
+             @sink(type=delta, path=\"out/{name}\", mode=append)\n\n"
+        )
+    };
+    let load = "Scenario: load\n  Given the file of the day\n  @interval(day)\n  \
+                @source(type=csv, path=\"data/${start}.csv\", contract=Row) as rows\n  \
+                @do select day, 100 // n as n from rows\n  @sink(type=delta, path=\"out/load\", mode=append)\n\n";
+    let report = "Scenario: report\n  @source(type=delta, path=\"out/daily\", contract=Row) as rows\n  \
+                  @do select count(*) as days from rows\n  @sink(type=csv, path=\"out/report.csv\")\n";
+    let scenarios = [
+        load,
+        &copy("clean", "load"),
+        &copy("daily", "clean"),
+        report,
+    ]
+    .concat();
+    space.write(
+        "features/chain.dsl",
+        format!("Feature: Chain\n\n{scenarios}"),
+    );
+    space
+}
+
+pub fn write_day(space: &Space, before: u16, n: u32, rows: usize) {
+    let day = day(before);
+    let rows = format!("{day},{n}\n").repeat(rows);
+    space.write(&format!("data/{day}.csv"), format!("day,n\n{rows}"));
+}
+
+/// Returns whether the command has succeeded.
+fn run_days(space: &Space, selector: &str, first: u16, last: u16) -> bool {
+    let args = ["run", selector, "--start", &day(first), "--end", &day(last)];
+    space.command(&args).output().unwrap().status.success()
+}
+
+/// The `health` of each listed dataset.
+fn health(space: &Space, selectors: &[&str]) -> Vec<Value> {
+    let args = [&["ls", "--format", "json"], selectors].concat();
+    let listed = space.runi(&args).exits(0).array();
+    listed.iter().map(|it| it["health"].clone()).collect()
+}
+
+fn statuses(health: &[Value]) -> Vec<&str> {
+    health
+        .iter()
+        .map(|it| it["status"].as_str().unwrap())
+        .collect()
+}
+
+#[test]
+fn a_failed_day_is_the_root_cause_downstream_until_it_is_backfilled() {
+    let space = chain();
+    let succeeded = [2, 1, 0].map(|before| run_days(&space, "load+", before, before));
+    assert_eq!(succeeded, [true, false, true]);
+
+    let all = health(&space, &[]);
+    assert_eq!(
+        statuses(&all),
+        ["failed", "upstream", "upstream", "upstream"]
+    );
+    assert!(
+        all[0]["reason"].as_str().unwrap().contains(&day(1)),
+        "{all:?}"
+    );
+    assert_eq!(all[3]["root_cause"], "out/load");
+    assert_eq!(health(&space, &["report"]), all[3..]);
+
+    space.runi(&["dashboard", "--out", "site"]).exits(0);
+    let index = space.text("site/index.html");
+    assert!(
+        index.contains("<b>1</b> Failed") && !index.contains("Good"),
+        "{index}"
+    );
+    assert!(
+        space
+            .text("site/intervals.html")
+            .contains(&format!("{}: Failed", day(1)))
+    );
+
+    // The root cause moves to the first dataset that still lacks the day.
+    write_day(&space, 1, 1, 1);
+    assert!(run_days(&space, "load", 1, 1));
+    let all = health(&space, &[]);
+    assert_eq!(statuses(&all), ["good", "missing", "upstream", "upstream"]);
+    assert_eq!(all[3]["root_cause"], "out/clean");
+
+    assert!(run_days(&space, "clean+", 1, 1));
+    assert_eq!(statuses(&health(&space, &[])), ["good"; 4]);
+
+    space.replace("features/chain.dsl", "100 // n", "200 // n");
+    assert_eq!(statuses(&health(&space, &[]))[..2], ["stale", "upstream"]);
+}
+
+#[test]
+fn an_unusual_row_count_is_a_warning() {
+    let space = chain();
+    for before in 0..10 {
+        write_day(
+            &space,
+            before,
+            1,
+            if before == 0 {
+                3
+            } else {
+                100 + usize::from(before)
+            },
+        );
+    }
+
+    assert!(run_days(&space, "load", 9, 1));
+    assert_eq!(statuses(&health(&space, &["load"])), ["good"]);
+
+    assert!(run_days(&space, "load", 0, 0));
+    let reason = "the last run read 3 rows, and the median is 105";
+    assert_eq!(
+        health(&space, &["load"]),
+        [json!({"status": "warning", "reason": reason, "root_cause": null})]
+    );
+}
+
+/// A process that ends with the test.
+struct Background(Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Repeats `find` until it succeeds.
+pub fn eventually<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(
+            start.elapsed() < Duration::from_secs(120),
+            "timed out waiting for {what}"
+        );
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn the_dashboard_follows_local_runs_and_edits() {
+    let rows: String = (0..3000).map(|id| format!("{id},x\n")).collect();
+    let space = Space::rows(format!("id,name\n{rows}"));
+    let mut server = space.command(&["dashboard", "--local"]);
+    let mut server = Background(
+        server
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    let address = BufReader::new(server.0.stdout.take().unwrap())
+        .lines()
+        .next()
+        .unwrap()
+        .unwrap();
+
+    let browser = ureq::Agent::config_builder()
+        .proxy(None)
+        .build()
+        .new_agent();
+    let wait_for = |name: &str, part: &str| {
+        eventually(part, || {
+            let mut response = browser.get(format!("{address}{name}")).call().unwrap();
+            Some(response.body_mut().read_to_string().unwrap()).filter(|page| page.contains(part))
+        })
+    };
+
+    wait_for("", "<b>1</b> No run yet");
+    space.runi(&["run"]).exits(0);
+    wait_for("", "<b>1</b> Good");
+
+    // This query does not end by itself.
+    let query = "When every three rows are compared\n  @step(name=Compare)\n    @do select a.id, a.name from \
+                 rows a, rows b, rows c where a.id + b.id * c.id < 0\n\n  Then all are written";
+    space.replace("features/copy.dsl", "Then all are written", query);
+    let mut run = space.command(&["run"]);
+    run.env("RUNI_METRICS_FILE", space.path("runi.prom"));
+    let _run = Background(
+        run.stderr(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+
+    let list = wait_for("runs.html?state=running", "href=\"run-");
+    let page = list
+        .split("href=\"")
+        .find(|link| link.starts_with("run-"))
+        .unwrap();
+    wait_for(
+        page.split('"').next().unwrap(),
+        "<dt>Rows read</dt><dd>3,000",
+    );
+    eventually("the live metrics", || {
+        let metrics = std::fs::read_to_string(space.path("runi.prom")).ok()?;
+        let mut series = metrics
+            .lines()
+            .filter(|line| line.starts_with("runi_active_read_rows"));
+        series.any(|line| line.contains(" 3000")).then_some(())
+    });
+    wait_for("", "its code changed");
+}

@@ -1,0 +1,127 @@
+//! `[lineage] records = true`, and `runi lineage --row`.
+
+use crate::support::Space;
+use serde_json::{Value, json};
+
+/// `clean` keeps the rows of its source, `named` renames their key, and `total` aggregates them.
+fn shop() -> Space {
+    let space = Space::empty();
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"shop\"\n\n[lineage]\nrecords = true\n",
+    );
+    space.write(
+        "contracts/order.contract",
+        "Contract: Order\n  @version(1.2.0)\n\n  id      int64\n  email   string  @pii(email)\n  amount  int64   @range(min=0)\n  @key(id)\n",
+    );
+    space.write("data/a.csv", "id,email,amount\n1,ann@example.com,5\n");
+    space.write(
+        "data/b.csv",
+        "id,email,amount\n2,bob@example.com,-1\n3,cy@example.com,0\n4,di@example.com,7\n",
+    );
+    space.write(
+        "features/shop.dsl",
+        r#"Feature: Shop
+
+Scenario: clean
+  @source(type=csv, path="data/*.csv", contract=Order) as orders
+  @step(name=Paid)
+    @do keep where amount > 0
+  @sink(type=delta, path="out/clean", contract=Order)
+  @sink(type=json, path="out/bad.jsonl", on=invalid)
+
+Scenario: named
+  @source(type=delta, path="out/clean", contract=Order) as orders
+  @do select id as order_id, amount from orders order by id
+  @sink(type=csv, path="out/named.csv")
+
+Scenario: total
+  @source(named) as orders
+  @do select sum(amount) as amount from orders
+  @sink(type=parquet, path="out/total.parquet")
+"#,
+    );
+    space
+}
+
+fn trace(space: &Space, dataset: &str, key: &str) -> Vec<Value> {
+    let args = ["lineage", dataset, "--row", key, "--format", "json"];
+    space.runi(&args).exits(0).array()
+}
+
+#[test]
+fn a_row_is_traced_to_its_position_in_the_source() {
+    let space = shop();
+    let runs = space.runi(&["run", "--format", "json"]).exits(0).runs();
+
+    let [named, clean] = trace(&space, "named", "order_id=4").try_into().unwrap();
+    let origin = |step: &Value| {
+        let columns = ["run", "stage", "contract_version", "source", "source_row"];
+        json!(columns.map(|column| &step["rows"][0][format!("_runi_{column}")]))
+    };
+    assert_eq!(
+        origin(&clean),
+        json!([runs[0]["run_id"], "Paid", "1.2.0", "data/b.csv", 3])
+    );
+    assert_eq!(
+        (&clean["location"], &clean["key"]),
+        (&json!("out/clean"), &json!(["id"]))
+    );
+
+    // The rows of a `select` have no position.
+    assert_eq!(origin(&named)[0], runs[1]["run_id"]);
+    assert!(origin(&named)[4].is_null());
+
+    let [total] = trace(&space, "out/total.parquet", "amount=12")
+        .try_into()
+        .unwrap();
+    assert_eq!(total["untraced"], json!(["out/named.csv"]));
+    assert!(!space.text("out/bad.jsonl").contains("_runi_"));
+}
+
+#[test]
+fn a_trace_shows_no_sensitive_value() {
+    let space = shop();
+    space.runi(&["run"]).exits(0);
+
+    let traced = space
+        .runi(&["lineage", "named", "--row", "order_id=1"])
+        .exits(0);
+    assert!(
+        traced.stdout.contains("data/a.csv") && !traced.stdout.contains("ann@"),
+        "{}",
+        traced.stdout
+    );
+    space
+        .runi(&["lineage", "named", "--row", "order_id=2"])
+        .exits(1)
+        .stdout_has(&["no row has this key"]);
+    space
+        .runi(&["lineage", "nmed", "--row", "order_id=1"])
+        .exits(1)
+        .stderr_has(&["did you mean `named`"]);
+}
+
+#[test]
+fn the_source_column_hides_a_sensitive_file_name() {
+    let space = shop();
+    space.replace(
+        "contracts/order.contract",
+        "  @key(id)",
+        "  file    string  @pii(name)\n  @key(id)",
+    );
+    space.replace(
+        "features/shop.dsl",
+        "*.csv\", contract=Order",
+        "*.csv\", filename=file, contract=Order",
+    );
+    space.write(
+        "data/ann-smith.csv",
+        "id,email,amount\n9,ann@example.com,5\n",
+    );
+    space.runi(&["run", "clean"]).exits(0);
+
+    let [clean] = trace(&space, "out/clean", "id=9").try_into().unwrap();
+    assert!(!clean.to_string().contains("smith"), "{clean}");
+    assert_eq!(clean["rows"][0]["_runi_source_row"], 1);
+}

@@ -1,0 +1,212 @@
+//! Traces rows back through the datasets of a workspace, by their key.
+//!
+//! Each step is a query of a session, so privacy labels apply as they do in the shell.
+
+use crate::catalog::{CatalogTable, ReplCatalog};
+use crate::error::ReplError;
+use crate::rows::PreviewRows;
+use crate::session::{ReplOutput, ReplSession};
+use runi_model::diagnostics::nearest;
+use runi_model::graph::ScenarioGraph;
+use runi_model::ir::{Pipeline, RowRoute, SinkNode};
+use runi_model::sql::{Influence, quote_name};
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+
+/// Pairs of a column and the text of its value.
+type RowKey = Vec<(String, String)>;
+
+/// The rows of one dataset that have the key.
+#[derive(Debug)]
+pub struct TracedRows {
+    /// The distance from the dataset where the trace starts.
+    pub depth: usize,
+    pub location: String,
+    /// The slug of the scenario that writes the dataset.
+    pub scenario: String,
+    /// The names that the key's columns have here.
+    pub key: Vec<String>,
+    /// With the metadata columns that the rows have. Sensitive values are masked.
+    pub rows: PreviewRows,
+    /// The locations of the upstream datasets in which the key cannot be followed, because it is
+    /// computed or comes from elsewhere.
+    pub untraced: Vec<String>,
+}
+
+/// A sink of valid rows, and the table that reads its output.
+#[derive(Clone, Copy)]
+struct TracedSink<'c> {
+    pipeline: &'c Pipeline,
+    sink: &'c SinkNode,
+    table: &'c str,
+}
+
+/// Finds the rows with `key` in `dataset`, which is a location or the name of a sink or a scenario.
+/// Then it follows the key upstream as long as its columns are copied unchanged, depth first. Each
+/// dataset yields at most `limit` rows.
+///
+/// # Errors
+/// If the dataset or a column of the key is unknown, or a dataset cannot be read.
+pub fn trace_rows(
+    catalog: ReplCatalog,
+    dataset: &str,
+    key: &[(String, String)],
+    limit: usize,
+) -> Result<Vec<TracedRows>, ReplError> {
+    let session = ReplSession::new(catalog, limit, false);
+    let sinks = sinks(&session.chain.catalog);
+    let mut pending = vec![(find(&sinks, dataset)?, key.to_vec(), 0)];
+
+    let (mut traced, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some((at, key, depth)) = pending.pop() {
+        if !seen.insert((at.table, key.clone())) {
+            continue;
+        }
+
+        let rows = select(&session, at, &key)?;
+        let mut untraced = Vec::new();
+        // Without a row, there is nothing to explain.
+        for (view, upstream) in upstream_of(&sinks, at).filter(|_| !rows.table.rows.is_empty()) {
+            match key_in_source(at, view, &key) {
+                Some(key) => pending.push((upstream, key, depth + 1)),
+                None => untraced.push(upstream.sink.location.path.clone()),
+            }
+        }
+
+        traced.push(TracedRows {
+            depth,
+            location: at.sink.location.path.clone(),
+            scenario: at.pipeline.slug.clone(),
+            key: key.into_iter().map(|(column, _)| column).collect(),
+            rows,
+            untraced,
+        });
+    }
+    Ok(traced)
+}
+
+fn sinks(catalog: &ReplCatalog) -> Vec<TracedSink<'_>> {
+    let sink_of = |table: &CatalogTable| {
+        let slug = &catalog.pipelines.get(table.pipeline)?.slug;
+        // The scenarios come before the readers of their outputs.
+        let pipeline = catalog.pipelines.iter().find(|it| it.slug == *slug)?;
+        let sink = pipeline.sinks.get(table.sink?)?;
+        (table.kind == "output" && sink.route != RowRoute::Invalid).then_some((pipeline, sink))
+    };
+
+    let tables = catalog.tables.iter();
+    let found = tables.filter_map(|(name, table)| Some((name, sink_of(table)?)));
+    found
+        .map(|(table, (pipeline, sink))| TracedSink {
+            pipeline,
+            sink,
+            table,
+        })
+        .collect()
+}
+
+fn find<'c>(sinks: &[TracedSink<'c>], name: &str) -> Result<TracedSink<'c>, ReplError> {
+    let names = |it: &TracedSink<'c>| [&it.sink.location.path, &it.sink.name, &it.pipeline.slug];
+    let is_named = |it: &&TracedSink<'c>| names(it).iter().any(|own| *own == name);
+
+    match sinks.iter().filter(is_named).collect::<Vec<_>>().as_slice() {
+        [one] => Ok(**one),
+        [] => {
+            let near = nearest(name, sinks.iter().flat_map(names).map(String::as_str));
+            let help = near.map_or_else(
+                || "`runi ls` lists the datasets".to_owned(),
+                |near| format!("did you mean `{near}`?"),
+            );
+            Err(ReplError::new(format!("there is no dataset `{name}`")).help(help))
+        }
+        [first, ..] => Err(
+            ReplError::new(format!("`{name}` names several datasets")).help(format!(
+                "use a location, such as `{}`",
+                first.sink.location.path
+            )),
+        ),
+    }
+}
+
+fn select(
+    session: &ReplSession,
+    at: TracedSink<'_>,
+    key: &RowKey,
+) -> Result<PreviewRows, ReplError> {
+    let conditions: Vec<String> = key
+        .iter()
+        .map(|(column, value)| format!("{} = '{}'", quote_name(column), value.replace('\'', "''")))
+        .collect();
+    let sql = format!(
+        "select * from {} where {}",
+        quote_name(at.table),
+        conditions.join(" and ")
+    );
+
+    match session
+        .clone()
+        .run_query(&sql, &AtomicBool::new(false))?
+        .output
+    {
+        ReplOutput::Rows(rows) | ReplOutput::Record(rows) => Ok(rows),
+        _ => Err(ReplError::new(format!(
+            "`{}` cannot be queried",
+            at.sink.location.path
+        ))),
+    }
+}
+
+/// The sinks whose outputs the scenario of `at` reads, each with the name of the source.
+fn upstream_of<'c>(
+    sinks: &[TracedSink<'c>],
+    at: TracedSink<'c>,
+) -> impl Iterator<Item = (&'c str, TracedSink<'c>)> {
+    let sources = at.pipeline.sources().filter(|(_, source)| !source.previous);
+    sources.flat_map(move |(node, source)| {
+        let read = (
+            source.location.path.as_str(),
+            source.location.format.record_format(),
+        );
+        let written = sinks.iter().map(|TracedSink { sink, .. }| {
+            let files = sink.location.partition_files(&sink.partition);
+            (
+                None,
+                files
+                    .into_iter()
+                    .chain([sink.location.path.clone()])
+                    .collect(),
+            )
+        });
+
+        let graph = ScenarioGraph::new(written.chain([(Some(read), Vec::new())]));
+        let writers = graph
+            .upstream(sinks.len())
+            .iter()
+            .filter_map(|index| sinks.get(*index));
+        writers
+            .map(|writer| (node.name.as_str(), *writer))
+            .collect::<Vec<_>>()
+    })
+}
+
+/// The columns of `key` that are unmasked copies of columns of the source `view`, under their names
+/// there. `None` if there are none.
+fn key_in_source(at: TracedSink<'_>, view: &str, key: &RowKey) -> Option<RowKey> {
+    let lineage = at
+        .pipeline
+        .lineage
+        .iter()
+        .find(|it| it.sink == at.sink.name)?;
+    let origin = |(name, value): &(String, String)| {
+        let column = lineage
+            .columns
+            .iter()
+            .find(|it| it.column == *name && it.mask.is_none())?;
+        let mut origins = column.from.iter();
+        let (from, _) =
+            origins.find(|(from, how)| from.view == view && *how == Influence::Identity)?;
+        Some((from.column.clone(), value.clone()))
+    };
+
+    Some(key.iter().filter_map(origin).collect::<RowKey>()).filter(|key| !key.is_empty())
+}
