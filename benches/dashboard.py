@@ -89,7 +89,10 @@ with tempfile.TemporaryDirectory() as directory:
             "a dataset": f"dataset-{output}.html",
             "an input of 100 scenarios": f"dataset-{source}.html",
             "the lineage of its 20 columns": f"columns-{source}.html",
+            "the graph": "graph.html",
+            "intervals": "intervals.html",
             "runs": "runs.html",
+            "failed runs": "runs.html?state=failed",
             "the quarantine": "quarantine.html",
         }
         for title, name in pages.items():

@@ -40,8 +40,8 @@ pub struct Dataset {
     pub format: &'static str,
     pub contract: Option<Arc<ContractBinding>>,
     pub columns: Vec<DatasetColumn>,
-    /// The sink that writes it. `None` for an external input.
-    pub writer: Option<DatasetWriter>,
+    /// The sinks that write it. Incremental sinks can share a table, and an external input has none.
+    pub writers: Vec<DatasetWriter>,
     /// The scenarios in the same herd that read it.
     pub readers: BTreeSet<String>,
     /// The [`Self::scenarios`] that use this location only because of an override.
@@ -89,6 +89,12 @@ impl DatasetColumn {
 }
 
 impl Dataset {
+    /// The sink that defines its columns and its contract. `None` for an external input.
+    #[must_use]
+    pub fn writer(&self) -> Option<&DatasetWriter> {
+        self.writers.last()
+    }
+
     #[must_use]
     pub fn contract(&self) -> Option<&Contract> {
         self.contract.as_ref().map(|binding| &binding.contract)
@@ -97,7 +103,7 @@ impl Dataset {
     /// Whether it is the output of a sink with `on=invalid`.
     #[must_use]
     pub fn is_quarantine(&self) -> bool {
-        self.writer.as_ref().is_some_and(|it| it.is_quarantine)
+        self.writer().is_some_and(|it| it.is_quarantine)
     }
 
     /// The owner declared in the contract, or an empty string.
@@ -108,10 +114,10 @@ impl Dataset {
             .map_or("", |owner| &owner.name)
     }
 
-    /// The scenario that writes the dataset or, for an input, the scenarios that read it.
+    /// The scenarios that write the dataset or, for an input, the scenarios that read it.
     pub fn scenarios(&self) -> impl Iterator<Item = &String> {
-        let readers = self.readers.iter().filter(|_| self.writer.is_none());
-        self.writer
+        let readers = self.readers.iter().filter(|_| self.writers.is_empty());
+        self.writers
             .iter()
             .map(|writer| &writer.scenario)
             .chain(readers)
@@ -243,7 +249,7 @@ impl Catalog {
 
     /// Marks the scenarios and datasets whose locations differ from the `declared` catalog.
     pub fn note_moves(&mut self, declared: &Self) {
-        let sink = |dataset: &Dataset| dataset.writer.as_ref().map(|writer| writer.sink.clone());
+        let sink = |dataset: &Dataset| dataset.writer().map(|writer| writer.sink.clone());
         for dataset in &mut self.datasets {
             let before = declared
                 .find(&dataset.id)
@@ -278,7 +284,7 @@ impl Catalog {
     /// The scenario that writes a dataset.
     #[must_use]
     pub fn writer_of(&self, dataset: &Dataset) -> Option<&CatalogScenario> {
-        self.scenarios.get(&dataset.writer.as_ref()?.scenario)
+        self.scenarios.get(&dataset.writer()?.scenario)
     }
 
     /// The id of a group of datasets in page names. An empty name stands for the whole catalog.
@@ -320,7 +326,7 @@ impl Catalog {
         let at = self.add(pipeline, location, &sink.location);
         if let Some(dataset) = self.datasets.get_mut(at) {
             let is_quarantine = sink.route == RowRoute::Invalid;
-            dataset.writer = Some(DatasetWriter {
+            dataset.writers.push(DatasetWriter {
                 scenario: pipeline.slug.clone(),
                 sink: sink.name.clone(),
                 is_quarantine,
@@ -353,7 +359,7 @@ impl Catalog {
         if let Some(dataset) = self
             .datasets
             .get_mut(at)
-            .filter(|dataset| dataset.writer.is_none())
+            .filter(|dataset| dataset.writers.is_empty())
         {
             dataset.contract = dataset.contract.take().or_else(|| source.contract.clone());
             for column in &node.schema.columns {

@@ -40,6 +40,11 @@ impl IntervalRange {
         self.first.count_through(self.last)
     }
 
+    /// Whether it shares any time with `interval`, which may have another unit.
+    pub(crate) fn overlaps(self, interval: Interval) -> bool {
+        self.first.start() < interval.next().start() && interval.start() < self.last.next().start()
+    }
+
     /// Lists the first few ranges, as in `2026-01-02, 2026-01-05 to 2026-01-07`.
     #[must_use]
     pub fn describe(ranges: &[Self]) -> String {
@@ -196,6 +201,25 @@ impl IntervalLedger {
         IntervalRange::merged(gaps.chain(self.failures.keys().copied().map(Into::into)))
     }
 
+    /// The number of [missing](Self::missing) intervals without rows. A failed reload leaves the
+    /// earlier ones.
+    #[must_use]
+    pub fn count_absent(&self) -> u64 {
+        let missing: u64 = self.missing().into_iter().map(IntervalRange::count).sum();
+        let reloads = self
+            .failures
+            .keys()
+            .filter(|it| contains(&self.loaded, **it));
+        missing - reloads.count() as u64
+    }
+
+    /// The latest interval whose run has failed, rather than been skipped.
+    pub(crate) fn last_failure(&self) -> Option<(Interval, &IntervalFailure)> {
+        let mut failures = self.failures.iter();
+        let (interval, failure) = failures.rfind(|(_, failure)| !failure.is_skipped)?;
+        Some((*interval, failure))
+    }
+
     pub(crate) fn stale(&self) -> &[IntervalRange] {
         &self.stale
     }
@@ -257,6 +281,7 @@ mod tests {
 
         // The days between a failed backfill and the first load were never requested.
         assert_eq!(ledger.missing(), [days(2, 2), days(12, 14)]);
+        assert_eq!(ledger.count_absent(), 3);
         assert_eq!(ledger.state(day(5)), None);
         assert_eq!(ledger.state(day(12)), Some(IntervalState::Missing));
 

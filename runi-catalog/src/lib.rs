@@ -43,5 +43,7 @@ pub use anomaly::{BASELINE_RUNS, find_anomalies};
 pub use catalog::{Catalog, Dataset, DatasetColumn, DatasetWriter};
 pub use intervals::{IntervalLedger, IntervalRange, IntervalState};
 pub use scenario::CatalogScenario;
-pub use status::{Allows, DatasetRow, DatasetStatus, Health, RatedCatalog, RunOutcomes};
+pub use status::{
+    Allows, DatasetRow, DatasetStatus, Health, RatedCatalog, RunOutcomes, keeps_warning,
+};
 pub use summary::summarize;

@@ -1,10 +1,10 @@
 //! The status and the pages of a workspace without a cluster, from its run log.
 
 use crate::anomaly::find_anomalies;
-use crate::catalog::{Catalog, Dataset};
+use crate::catalog::{Catalog, Dataset, DatasetWriter};
 use crate::intervals::{IntervalLedger, IntervalRange};
 use crate::pages::{self, DatasetHistory, PageContext, PageName, RunDetails, RunFilter};
-use crate::status::{DatasetRow, RatedCatalog, RunOutcomes};
+use crate::status::{DatasetRow, RatedCatalog, RunOutcomes, keeps_warning};
 use crate::summary::summarize_with;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, RunSummary};
@@ -120,21 +120,16 @@ impl RecentRuns {
         now: SystemTime,
     ) -> RatedCatalog {
         let none = ScenarioRuns::default();
-        let outcome = |dataset: &Dataset| {
-            let slug = &dataset.writer.as_ref()?.scenario;
-            let stored = stored.get(slug).cloned().unwrap_or_default();
-            Some(
-                self.by_scenario
-                    .get(slug)
-                    .unwrap_or(&none)
-                    .outcomes(dataset, stored),
-            )
+        let of_dataset = |dataset: &Dataset| {
+            let of_writer = |writer: &DatasetWriter| {
+                let stored = stored.get(&writer.scenario).cloned().unwrap_or_default();
+                let runs = self.by_scenario.get(&writer.scenario).unwrap_or(&none);
+                runs.outcomes(dataset, writer, stored)
+            };
+            dataset.writers.iter().map(of_writer).collect()
         };
 
-        let outcomes = catalog
-            .datasets
-            .iter()
-            .map(|it| outcome(it).unwrap_or_default());
+        let outcomes = catalog.datasets.iter().map(of_dataset);
         RatedCatalog::new(Arc::clone(catalog), outcomes.collect(), now)
     }
 }
@@ -157,21 +152,28 @@ impl ScenarioRuns {
         });
     }
 
-    fn outcomes(&self, dataset: &Dataset, stored: StoredStatus) -> RunOutcomes {
-        let newest_first = self.runs.iter().rev();
-        let own = || {
-            newest_first
-                .clone()
-                .filter(|run| is_for(&run.record, dataset))
-        };
-        let last = own().find(|run| run.summary.state() != State::Cancelled);
-        let published = own().find(|run| run.has_succeeded());
+    fn outcomes(
+        &self,
+        dataset: &Dataset,
+        writer: &DatasetWriter,
+        stored: StoredStatus,
+    ) -> RunOutcomes {
+        // A replay only adds corrected rows, so it says nothing about the dataset.
+        let own = self.runs.iter().filter(|run| {
+            run.record.replayed.is_empty() && has_sink_at(&run.record, writer, dataset)
+        });
+        let published = own.clone().rfind(|run| run.has_succeeded());
+        let last = own
+            .map(|run| &run.summary)
+            .filter(|run| run.state() != State::Cancelled)
+            .reduce(|last, run| if keeps_warning(run, last) { last } else { run });
 
         let mut intervals = self.intervals.clone();
         intervals.observe(stored.loaded, &stored.stale);
         RunOutcomes {
-            last: last.map(|run| run.summary.clone()),
+            last: last.cloned(),
             published: published.and_then(|run| run.summary.time?.try_into().ok()),
+            changed: None,
             exists: stored.exists,
             late: None,
             outdated: stored.outdated,
@@ -214,11 +216,11 @@ fn to_api_run(record: &RunRecord) -> Run {
     }
 }
 
-/// Whether a run had the dataset's sink, at its current location.
-fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
-    let Some(writer) = dataset.writer.as_ref().filter(|it| !it.is_quarantine) else {
+/// Whether a run had the sink of `writer`, at the current location of `dataset`.
+fn has_sink_at(record: &RunRecord, writer: &DatasetWriter, dataset: &Dataset) -> bool {
+    if writer.is_quarantine {
         return true;
-    };
+    }
 
     // Compare only the static prefix: a run resolves intervals and partitions, and names tables
     // differently.

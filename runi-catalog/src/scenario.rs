@@ -2,7 +2,7 @@
 
 use crate::catalog::Catalog;
 use crate::summary::without_credentials;
-use runi_lang::syntax::{self, FileKind, SyntaxKind};
+use runi_lang::syntax::{self, FileKind, SyntaxKind, SyntaxNode};
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SourceOrigin};
 use runi_model::zone::Zone;
@@ -82,6 +82,28 @@ fn folder(path: &str) -> String {
     }
 }
 
+/// The text of a scenario in which alerts only have the host of their URL. Its path can be a token.
+fn without_webhooks(scenario: &SyntaxNode) -> String {
+    let mut text = scenario.text().to_string();
+    let tags = scenario
+        .descendants()
+        .filter(|it| it.kind() == SyntaxKind::Tag);
+
+    for tag in tags.map(|tag| tag.text().to_string()) {
+        if !tag.trim_start().starts_with("@alert") {
+            continue;
+        }
+        for url in tag.split(|c: char| c == '"' || c.is_whitespace()) {
+            if let Some((scheme, rest)) = url.split_once("://")
+                && let Some((host, _)) = rest.split_once('/')
+            {
+                text = text.replace(url, &format!("{scheme}://{host}/***"));
+            }
+        }
+    }
+    text
+}
+
 impl Catalog {
     /// Sets [`CatalogScenario::code`]. `read` returns the text of a feature file.
     ///
@@ -104,7 +126,7 @@ impl Catalog {
 
             for scenario in scenarios {
                 if let Some((_, node)) = nodes.range(..=scenario.origin.offset).next_back() {
-                    scenario.code = without_credentials(node.text().to_string().trim());
+                    scenario.code = without_credentials(without_webhooks(node).trim());
                 }
             }
         }

@@ -1,7 +1,8 @@
 //! The status of datasets: their own health, and the root cause of problems that start upstream.
 
-use crate::catalog::{Catalog, Dataset};
+use crate::catalog::{Catalog, Dataset, DatasetWriter};
 use crate::intervals::{IntervalLedger, IntervalRange};
+use crate::scenario::CatalogScenario;
 use crate::summary::sum;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, RunSummary};
@@ -20,6 +21,8 @@ pub struct RunOutcomes {
     pub last: Option<RunSummary>,
     /// When a run last succeeded.
     pub published: Option<SystemTime>,
+    /// When a run last wrote to the dataset. `None` if `outdated` already reflects its inputs.
+    pub changed: Option<SystemTime>,
     /// Whether the dataset is known to exist. `None` if its storage was not inspected.
     pub exists: Option<bool>,
     /// How far the scenario is behind its schedule.
@@ -27,6 +30,34 @@ pub struct RunOutcomes {
     /// Why a run would change the dataset, as a clause.
     pub outdated: Option<String>,
     pub intervals: IntervalLedger,
+}
+
+impl RunOutcomes {
+    fn has_data(&self) -> bool {
+        self.exists.unwrap_or(self.published.is_some()) || self.intervals.has_loaded()
+    }
+
+    /// Whether this upstream dataset lacks rows that the failed run of a `reader` needed. Otherwise
+    /// the reader has failed for a reason of its own.
+    fn explains_failure_of(&self, reader: &Self) -> bool {
+        let lacks = |(interval, _)| {
+            self.intervals
+                .missing()
+                .iter()
+                .any(|it| it.overlaps(interval))
+        };
+        !self.has_data() || reader.intervals.last_failure().is_some_and(lacks)
+    }
+}
+
+/// Whether `run` leaves the warning of the `last` result in place, because it has read no rows.
+#[must_use]
+pub fn keeps_warning(run: &RunSummary, last: &RunSummary) -> bool {
+    let has_passed = |run: &RunSummary| {
+        run.state() == State::Succeeded && run.checks.iter().all(|check| check.holds)
+    };
+    let is_idle = has_passed(run) && run.rows_read == 0 && run.anomalies.is_empty();
+    is_idle && has_passed(last) && (last.rows_quarantined > 0 || warning(last).is_some())
 }
 
 /// The health of a dataset, ordered from worst to best.
@@ -125,9 +156,6 @@ impl DatasetStatus {
 
     /// Rates a dataset without regard to its upstream datasets.
     fn own(dataset: &Dataset, outcome: &RunOutcomes, now: SystemTime) -> Self {
-        if dataset.writer.is_none() {
-            return Self::new(Health::Input, "");
-        }
         if let Some(status) = failure(outcome).or_else(|| missing_data(outcome)) {
             return status;
         }
@@ -136,8 +164,7 @@ impl DatasetStatus {
             return Self::new(Health::Stale, reason);
         }
 
-        let exists = outcome.exists.unwrap_or(outcome.published.is_some());
-        if !exists && !outcome.intervals.has_loaded() {
+        if !outcome.has_data() {
             return Self::new(Health::Empty, "");
         }
 
@@ -155,8 +182,7 @@ impl DatasetStatus {
 
 /// A failed interval comes first, because a later success does not repair it.
 fn failure(outcome: &RunOutcomes) -> Option<DatasetStatus> {
-    let mut failures = outcome.intervals.failures().iter();
-    if let Some((interval, failure)) = failures.rfind(|(_, failure)| !failure.is_skipped) {
+    if let Some((interval, failure)) = outcome.intervals.last_failure() {
         let reason = format!("the run for {interval} failed: {}", failure.reason);
         return Some(DatasetStatus::new(Health::Failed, reason).in_run(&failure.run));
     }
@@ -257,59 +283,108 @@ fn warning(run: &RunSummary) -> Option<String> {
 #[derive(Debug)]
 pub struct RatedCatalog {
     pub catalog: Arc<Catalog>,
-    /// In the order of [`Catalog::datasets`], like `statuses`.
-    outcomes: Vec<RunOutcomes>,
-    statuses: Vec<DatasetStatus>,
+    /// In the order of [`Catalog::datasets`].
+    ratings: Vec<Rating>,
+}
+
+/// The status of a dataset, which is that of its least healthy writer.
+#[derive(Debug)]
+struct Rating {
+    /// The index in [`Dataset::writers`].
+    writer: usize,
+    outcome: RunOutcomes,
+    status: DatasetStatus,
 }
 
 impl RatedCatalog {
-    /// Rates all datasets. `outcomes` has an entry for each of [`Catalog::datasets`].
+    /// Rates all datasets. For each of [`Catalog::datasets`], `outcomes` has those of its
+    /// [writers](Dataset::writers).
     #[must_use]
-    pub fn new(catalog: Arc<Catalog>, mut outcomes: Vec<RunOutcomes>, now: SystemTime) -> Self {
-        outcomes.resize_with(catalog.datasets.len(), RunOutcomes::default);
-        let rate = |(dataset, outcome): (&Dataset, &mut RunOutcomes)| {
-            let unit = catalog.writer_of(dataset).and_then(|it| it.interval);
-            outcome.intervals.retain_unit(unit);
-            DatasetStatus::own(dataset, outcome, now)
+    pub fn new(catalog: Arc<Catalog>, outcomes: Vec<Vec<RunOutcomes>>, now: SystemTime) -> Self {
+        let last_change = |own: &Vec<RunOutcomes>| own.iter().filter_map(|it| it.changed).max();
+        let changed: Vec<Option<SystemTime>> = outcomes.iter().map(last_change).collect();
+
+        let mut outcomes = outcomes.into_iter();
+        let rate = |dataset: &Dataset| {
+            let inputs = dataset.upstream.iter();
+            let input_change = inputs.filter_map(|at| *changed.get(*at)?).max();
+            let own = outcomes.next().unwrap_or_default();
+            Rating::new(&catalog, dataset, own, input_change, now)
         };
-        let mut statuses: Vec<_> = catalog
-            .datasets
-            .iter()
-            .zip(&mut outcomes)
-            .map(rate)
-            .collect();
+        let mut ratings: Vec<Rating> = catalog.datasets.iter().map(rate).collect();
 
         for index in upstream_first(&catalog) {
-            inherit_problem(&catalog, &mut statuses, index);
+            inherit_problem(&catalog, &mut ratings, index);
         }
-        Self {
-            catalog,
-            outcomes,
-            statuses,
-        }
+        Self { catalog, ratings }
     }
 
     /// The dataset at an index of [`Catalog::datasets`].
     #[must_use]
     pub fn row(&self, index: usize) -> Option<DatasetRow<'_>> {
+        let (dataset, rating) = (self.catalog.datasets.get(index)?, self.ratings.get(index)?);
         Some(DatasetRow {
             rated: self,
             catalog: &self.catalog,
             index,
-            dataset: self.catalog.datasets.get(index)?,
-            outcome: self.outcomes.get(index)?,
-            status: self.statuses.get(index)?,
+            dataset,
+            writer: dataset.writers.get(rating.writer),
+            outcome: &rating.outcome,
+            status: &rating.status,
         })
     }
 
     pub fn rows(&self) -> impl Iterator<Item = DatasetRow<'_>> {
-        (0..self.statuses.len()).filter_map(|index| self.row(index))
+        (0..self.ratings.len()).filter_map(|index| self.row(index))
     }
 
     /// Finds a dataset by its id.
     #[must_use]
     pub fn find(&self, id: &str) -> Option<DatasetRow<'_>> {
         self.row(self.catalog.find(id)?.0)
+    }
+}
+
+impl Rating {
+    /// Rates a dataset without regard to the health of its upstream datasets, which last changed at
+    /// `input_change`.
+    fn new(
+        catalog: &Catalog,
+        dataset: &Dataset,
+        outcomes: Vec<RunOutcomes>,
+        input_change: Option<SystemTime>,
+        now: SystemTime,
+    ) -> Self {
+        let rate = |(index, (writer, mut outcome)): (usize, (&DatasetWriter, RunOutcomes))| {
+            let scenario = catalog.scenarios.get(&writer.scenario);
+            outcome
+                .intervals
+                .retain_unit(scenario.and_then(|it| it.interval));
+
+            // Schedules and streams catch up by themselves, and each interval only depends on its
+            // part of the inputs. With several writers, the input may be another one's.
+            let is_manual = writer.schedule.is_none()
+                && scenario.is_some_and(|it| it.interval.is_none() && !it.is_stream);
+            let has_newer_input = outcome.published.is_some() && input_change > outcome.published;
+            if is_manual && has_newer_input && dataset.writers.len() == 1 {
+                let reason = "an upstream dataset has changed since its last run";
+                outcome.outdated = Some(reason.to_owned());
+            }
+
+            Self {
+                writer: index,
+                status: DatasetStatus::own(dataset, &outcome, now),
+                outcome,
+            }
+        };
+
+        let rated = dataset.writers.iter().zip(outcomes).enumerate().map(rate);
+        let worst = rated.min_by_key(|rating| rating.status.health);
+        worst.unwrap_or_else(|| Self {
+            writer: 0,
+            outcome: RunOutcomes::default(),
+            status: DatasetStatus::new(Health::Input, ""),
+        })
     }
 }
 
@@ -338,29 +413,36 @@ fn upstream_first(catalog: &Catalog) -> Vec<usize> {
 }
 
 /// Attributes the status of a dataset to the worst root cause upstream, if that can explain it.
-fn inherit_problem(catalog: &Catalog, statuses: &mut [DatasetStatus], index: usize) {
-    let dataset = &catalog.datasets[index];
+fn inherit_problem(catalog: &Catalog, ratings: &mut [Rating], index: usize) {
+    let (dataset, own) = (&catalog.datasets[index], &ratings[index]);
     let is_sibling = |at: usize| catalog.datasets[at].scenarios().eq(dataset.scenarios());
 
-    let upstream = dataset.upstream.iter().copied();
-    let roots = upstream
-        .filter(|at| statuses[*at].health.propagates() && !is_sibling(*at))
-        .map(|at| statuses[at].root_cause.unwrap_or(at));
-    let Some(root) = roots.min_by_key(|root| statuses[*root].health) else {
+    let root_behind = |at: usize| {
+        let upstream = &ratings[at];
+        let root = upstream.status.root_cause.unwrap_or(at);
+        let cause = &ratings[root].status;
+
+        // Old inputs do not make a run fail or lose a day, but absent ones can.
+        let is_absent =
+            matches!(cause.health, Health::Failed | Health::Missing) || cause.is_skipped;
+        let explains = match own.status.health {
+            Health::Failed => is_absent && upstream.outcome.explains_failure_of(&own.outcome),
+            Health::Missing => is_absent,
+            _ => true,
+        };
+        (upstream.status.health.propagates() && explains && !is_sibling(at)).then_some(root)
+    };
+    let roots = dataset.upstream.iter().copied().filter_map(root_behind);
+    let Some(root) = roots.min_by_key(|root| ratings[*root].status.health) else {
         return;
     };
 
-    // Old inputs do not make a run fail or lose a day, but absent ones can.
-    let own = &statuses[index];
-    let lacks_input = statuses[root].health <= Health::Missing || statuses[root].is_skipped;
-    let health = match own.health {
-        Health::Failed | Health::Missing if !lacks_input => return,
-        Health::Failed => Health::Failed,
-        _ => Health::Upstream,
-    };
-
-    (statuses[index].health, statuses[index].root_cause) = (health, Some(root));
-    statuses[root].affected += u64::from(!dataset.is_quarantine());
+    let status = &mut ratings[index].status;
+    status.root_cause = Some(root);
+    if status.health != Health::Failed {
+        status.health = Health::Upstream;
+    }
+    ratings[root].status.affected += u64::from(!dataset.is_quarantine());
 }
 
 /// A dataset with its status.
@@ -371,11 +453,19 @@ pub struct DatasetRow<'a> {
     /// In [`Catalog::datasets`].
     pub index: usize,
     pub dataset: &'a Dataset,
+    /// The sink that `outcome` belongs to. `None` for an external input.
+    pub writer: Option<&'a DatasetWriter>,
     pub outcome: &'a RunOutcomes,
     pub status: &'a DatasetStatus,
 }
 
 impl<'a> DatasetRow<'a> {
+    /// The scenario of [`Self::writer`].
+    #[must_use]
+    pub fn scenario(&self) -> Option<&'a CatalogScenario> {
+        self.catalog.scenarios.get(&self.writer?.scenario)
+    }
+
     /// Whether the viewer has a permission in the dataset's herd.
     #[must_use]
     pub fn allows(&self, allows: Allows<'_>, permission: Permission) -> bool {

@@ -124,6 +124,14 @@ pub(crate) fn summarize_with(run: &Run, record: Option<&RunRecord>) -> RunSummar
         }
     }
 
+    let sources = record
+        .stages
+        .iter()
+        .filter(|it| it.kind == StageKind::Source);
+    let rows_read = sum(sources.map(|stage| stage.rows_in));
+    // An empty batch is not written either, but it is news.
+    let is_repeated = !record.unwritten.is_empty() && rows_read > 0;
+
     RunSummary {
         duration_ms: record.duration_ms,
         interval: truncate(record.interval.as_deref().unwrap_or(&run.interval)),
@@ -131,12 +139,8 @@ pub(crate) fn summarize_with(run: &Run, record: Option<&RunRecord>) -> RunSummar
         is_comparable: record.status == RunStatus::Succeeded
             && record.stream.is_none()
             && record.replayed.is_empty()
-            && record.unwritten.is_empty(),
-        rows_read: sum(record
-            .stages
-            .iter()
-            .filter(|stage| stage.kind == StageKind::Source)
-            .map(|stage| stage.rows_in)),
+            && !is_repeated,
+        rows_read,
         rows_quarantined: sum(record.stages.iter().map(|stage| stage.quarantined)),
         checks: checks(record).into_iter().take(MAX_ITEMS).collect(),
         broken_rules: broken_rules(&record.stages)

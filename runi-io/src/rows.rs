@@ -41,6 +41,10 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
     fn fetch(&self) -> Result<(), StorageError> {
         Ok(())
     }
+    /// Whether the records are still available. Otherwise only their numbers are known.
+    fn has_cells(&self) -> bool {
+        true
+    }
     /// The cells of record `row` (from 0) of the chunk, in the order of the source.
     fn cells(&self, row: usize) -> Vec<RawCell>;
     /// Serializes a record for a spill file. Text formats return the record as it is, to avoid

@@ -45,7 +45,7 @@ pub fn dataset(site: &PageContext<'_>, row: DatasetRow<'_>, history: &DatasetHis
     let DatasetRow {
         dataset, outcome, ..
     } = row;
-    let sink = dataset.writer.as_ref().map(|writer| writer.sink.as_str());
+    let sink = row.writer.map(|writer| writer.sink.as_str());
     let last = outcome.last.as_ref().filter(|_| site.shows_runs(&row));
     let listed = |runs: &[RunSummary]| run_table(runs.get(..LISTED_RUNS).unwrap_or(runs), sink);
 
@@ -74,9 +74,9 @@ pub fn dataset(site: &PageContext<'_>, row: DatasetRow<'_>, history: &DatasetHis
         h2 { "Lineage " small { a href=(graph::link_to(&row)) { "Open the whole graph" } } }
         (neighborhood(site, row))
         @if !dataset.columns.is_empty() { h2 { "Columns" } (column_table(dataset)) }
-        @if let Some(scenario) = row.catalog.writer_of(dataset) { (code(scenario)) }
+        @if let Some(scenario) = row.scenario() { (code(scenario)) }
         @if !history.runs.is_empty() {
-            h2 { @if dataset.writer.is_some() { "Runs" } @else { "Runs that read it" } }
+            h2 { @if row.writer.is_some() { "Runs" } @else { "Runs that read it" } }
             (listed(&history.runs))
         }
         @if !history.versions.is_empty() {
@@ -217,14 +217,16 @@ fn about(site: &PageContext<'_>, row: DatasetRow<'_>, schedule: Option<&PauseSta
             "Written by",
             text(
                 dataset
-                    .writer
-                    .as_ref()
-                    .map_or("", |writer| &writer.scenario),
+                    .writers
+                    .iter()
+                    .map(|writer| writer.scenario.as_str())
+                    .collect::<Vec<_>>()
+                    .join(", "),
             ),
         ),
         (
             "Schedule",
-            html! { @if let Some(schedule) = dataset.writer.as_ref().and_then(|writer| writer.schedule.as_ref()) { code { (schedule) } } },
+            html! { @if let Some(schedule) = row.writer.and_then(|writer| writer.schedule.as_ref()) { code { (schedule) } } },
         ),
         (
             "Paused by",

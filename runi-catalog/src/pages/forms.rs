@@ -55,8 +55,7 @@ pub(super) fn of_dataset(
     row: DatasetRow<'_>,
     schedule: Option<&PauseState>,
 ) -> Markup {
-    let (Some(writer), Some(scenario)) = (&row.dataset.writer, row.catalog.writer_of(row.dataset))
-    else {
+    let (Some(writer), Some(scenario)) = (row.writer, row.scenario()) else {
         return html! {};
     };
     let range = suggested_range(row).filter(|_| site.shows_runs(&row));

@@ -95,7 +95,7 @@ pub(super) fn overview(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &
     let mut seen = BTreeSet::new();
     let mut scenarios: Vec<(&DatasetRow<'_>, &str, IntervalRange)> = Vec::new();
     for row in rows.iter().filter(|row| !row.dataset.is_quarantine()) {
-        if let (Some(writer), Some(bounds)) = (&row.dataset.writer, row.outcome.intervals.bounds())
+        if let (Some(writer), Some(bounds)) = (row.writer, row.outcome.intervals.bounds())
             && site.shows_runs(row)
             && seen.insert((
                 &row.catalog.workspace,

@@ -112,9 +112,11 @@ fn outputs<'c>(
     let catalog =
         catalog.filter(|_| (site.allows)(Permission::ReadCatalog, &run.herd, &run.environment));
     let of_sink = |dataset: &'c Dataset| {
-        let writer = dataset.writer.as_ref()?;
-        let is_own = writer.scenario == run.scenario && dataset.herd == run.herd;
-        is_own.then_some((writer.sink.as_str(), dataset))
+        let writer = dataset
+            .writers
+            .iter()
+            .find(|it| it.scenario == run.scenario)?;
+        (dataset.herd == run.herd).then_some((writer.sink.as_str(), dataset))
     };
     catalog
         .into_iter()

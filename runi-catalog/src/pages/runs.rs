@@ -171,8 +171,7 @@ pub(super) fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> Str
         if let Some(last) = last.filter(|last| last.rows_quarantined > 0 && site.shows_runs(row)) {
             let (_, quarantines) = by_run.entry(&last.id).or_insert((last, Vec::new()));
             quarantines.extend(
-                row.dataset
-                    .writer
+                row.writer
                     .iter()
                     .filter(|writer| writer.is_quarantine)
                     .map(|_| row),

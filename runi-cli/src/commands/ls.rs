@@ -145,8 +145,10 @@ fn with_upstream(
 
 /// The health of each output, by the slug of its scenario and the name of its sink.
 fn health_by_sink(rated: &RatedCatalog) -> BTreeMap<(String, String), DatasetHealth> {
-    let entries = rated.rows().filter_map(|row| {
-        let writer = row.dataset.writer.as_ref()?;
+    let sinks = rated
+        .rows()
+        .flat_map(|row| row.dataset.writers.iter().map(move |writer| (row, writer)));
+    let entries = sinks.map(|(row, writer)| {
         let root_cause = row.root_cause().map(|root| root.dataset.location.clone());
         let has_anomaly = row.outcome.last.iter().any(|run| !run.anomalies.is_empty());
 
@@ -157,7 +159,7 @@ fn health_by_sink(rated: &RatedCatalog) -> BTreeMap<(String, String), DatasetHea
                 && (root_cause.is_some() || has_anomaly || row.status.health <= Health::Missing),
             root_cause,
         };
-        Some(((writer.scenario.clone(), writer.sink.clone()), health))
+        ((writer.scenario.clone(), writer.sink.clone()), health)
     });
     entries.collect()
 }

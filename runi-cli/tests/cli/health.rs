@@ -154,6 +154,73 @@ fn an_unusual_row_count_is_a_warning() {
     );
 }
 
+#[test]
+fn an_empty_delivery_is_a_warning() {
+    let space = chain();
+    for before in 0..10 {
+        write_day(&space, before, 1, if before == 0 { 0 } else { 100 });
+    }
+
+    assert!(run_days(&space, "load", 9, 0));
+    let reason = "the last run read 0 rows, and the median is 100";
+    assert_eq!(health(&space, &["load"])[0]["reason"], reason);
+}
+
+#[test]
+fn a_failure_upstream_does_not_explain_that_of_another_day() {
+    let space = chain();
+    space.replace(
+        "features/chain.dsl",
+        "n from rows where day >= $start and day < $end\n  @sink(type=delta, path=\"out/clean",
+        "1 // (n - 50) as n from rows where day >= $start and day < $end\n  @sink(type=delta, path=\"out/clean",
+    );
+    write_day(&space, 0, 2, 1);
+    let succeeded = [2, 1, 0].map(|before| run_days(&space, "load+", before, before));
+    assert_eq!(succeeded, [true, false, false]);
+
+    let all = health(&space, &[]);
+    assert_eq!(statuses(&all)[..3], ["failed", "failed", "upstream"]);
+    assert!(all[1]["root_cause"].is_null(), "{all:?}");
+}
+
+#[test]
+fn a_shared_table_has_the_health_of_its_worst_writer() {
+    let space = chain();
+    let writer = |name: &str, before: u16| {
+        format!(
+            "Scenario: {name}\n  @source(type=csv, path=\"data/{}.csv\", contract=Row) as rows\n  \
+             @do select day, 100 // n as n from rows\n  @sink(type=delta, path=\"out/all\", mode=append)\n\n",
+            day(before)
+        )
+    };
+    let scenarios = [writer("first", 0), writer("second", 1), writer("third", 2)];
+    space.write(
+        "features/chain.dsl",
+        format!("Feature: Shared\n\n{}", scenarios.concat()),
+    );
+
+    space.runi(&["run", "--keep-going"]).exits(1);
+    assert_eq!(statuses(&health(&space, &[])), ["failed"; 3]);
+}
+
+#[test]
+fn the_code_on_a_page_has_no_webhook_token() {
+    let space = chain();
+    let alert = "  @alert(on=failure, to=\"https://hooks.example.com/services/T0KEN\")\n";
+    space.replace(
+        "features/chain.dsl",
+        "of the day\n",
+        &format!("of the day\n{alert}"),
+    );
+    space.runi(&["dashboard", "--out", "site"]).exits(0);
+
+    let files = std::fs::read_dir(space.path("site")).unwrap();
+    let site: String = files
+        .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
+        .collect();
+    assert!(site.contains("https://hooks.example.com/***") && !site.contains("T0KEN"));
+}
+
 /// A process that ends with the test.
 struct Background(Child);
 

@@ -343,10 +343,7 @@ fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsSt
     {
         runi(&["build"]);
     }
-    if example.contains(" --row ") {
-        runi(&["run"]);
-    }
-    if example == "runi artifact verify out/orders.parquet" {
+    if example == "runi artifact verify out/orders.parquet" || example.contains(" --row ") {
         // The uncommitted change excludes too many rows.
         git(
             space.root(),

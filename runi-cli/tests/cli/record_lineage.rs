@@ -12,7 +12,7 @@ fn shop() -> Space {
     );
     space.write(
         "contracts/order.contract",
-        "Contract: Order\n  @version(1.2.0)\n\n  id      int64\n  email   string  @pii(email)\n  amount  int64   @range(min=0)\n  @key(id)\n",
+        "Contract: Order\n  @version(1.2.0)\n\n  id      int64\n  email   string  @pii(email) @access(support)\n  amount  int64   @range(min=0)\n  @key(id)\n",
     );
     space.write("data/a.csv", "id,email,amount\n1,ann@example.com,5\n");
     space.write(
@@ -87,11 +87,8 @@ fn a_trace_shows_no_sensitive_value() {
     let traced = space
         .runi(&["lineage", "named", "--row", "order_id=1"])
         .exits(0);
-    assert!(
-        traced.stdout.contains("data/a.csv") && !traced.stdout.contains("ann@"),
-        "{}",
-        traced.stdout
-    );
+    assert!(!traced.stdout.contains("ann@"), "{}", traced.stdout);
+    traced.stdout_has(&["data/a.csv", "email  "]);
     space
         .runi(&["lineage", "named", "--row", "order_id=2"])
         .exits(1)
@@ -108,7 +105,7 @@ fn the_source_column_hides_a_sensitive_file_name() {
     space.replace(
         "contracts/order.contract",
         "  @key(id)",
-        "  file    string  @pii(name)\n  @key(id)",
+        "  file    string  @pii(name) @access(support)\n  @key(id)",
     );
     space.replace(
         "features/shop.dsl",
@@ -124,4 +121,25 @@ fn the_source_column_hides_a_sensitive_file_name() {
     let [clean] = trace(&space, "out/clean", "id=9").try_into().unwrap();
     assert!(!clean.to_string().contains("smith"), "{clean}");
     assert_eq!(clean["rows"][0]["_runi_source_row"], 1);
+}
+
+#[test]
+fn the_same_rows_from_another_run_are_no_new_batch() {
+    let space = shop();
+    let log = "\nScenario: log\n  @source(named) as orders\n  @sink(type=delta, path=\"out/log\", mode=append)\n\n\
+               Scenario: count\n  @source(log) as orders\n  @do select count(*) as n from orders\n  \
+               @sink(type=csv, path=\"out/count.csv\", metadata=false)\n";
+    space.write("features/log.dsl", format!("Feature: Log\n{log}"));
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/count.csv"), "n\n2\n");
+
+    // The step `Paid` drops this row.
+    space.write("data/c.csv", "id,email,amount\n5,ed@example.com,0\n");
+    space.runi(&["run"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
+    assert_eq!(space.text("out/count.csv"), "n\n2\n");
+
+    space.write("data/c.csv", "id,email,amount\n5,ed@example.com,1\n");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/count.csv"), "n\n5\n");
 }

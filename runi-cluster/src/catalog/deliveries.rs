@@ -7,7 +7,7 @@ use crate::store::keys::{ScenarioPath, TrackId};
 use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, RunSummary};
-use runi_catalog::{Allows, Catalog, Dataset, DatasetRow, RunOutcomes};
+use runi_catalog::{Allows, Catalog, Dataset, DatasetRow, DatasetWriter, RunOutcomes};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,10 +24,14 @@ pub(crate) struct DeliveryRecord {
     /// The number of rows written, by sink.
     rows: BTreeMap<String, u64>,
     quarantined: u64,
+    /// When this or an earlier run last wrote to each sink.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    changed: BTreeMap<String, SystemTime>,
 }
 
 /// Records a successful run as the latest delivery of its tracks.
 pub(crate) fn deliver(
+    barn: &Barn,
     transaction: Transaction,
     tracks: &[TrackId],
     run: &RunSummary,
@@ -36,15 +40,20 @@ pub(crate) fn deliver(
         .time
         .and_then(|time| time.try_into().ok())
         .unwrap_or_else(SystemTime::now);
-    let rows = run.rows_written.clone().into_iter().collect();
-    let delivered = DeliveryRecord {
-        run: run.id.clone(),
-        time,
-        rows,
-        quarantined: run.rows_quarantined,
-    };
+
     tracks.iter().try_fold(transaction, |transaction, track| {
-        transaction.try_put(&DELIVERED.key(track), &delivered)
+        let key = DELIVERED.key(track);
+        let mut changed = key.value(barn)?.map(|it| it.changed).unwrap_or_default();
+        changed.extend(run.rows_written.keys().map(|sink| (sink.clone(), time)));
+
+        let delivered = DeliveryRecord {
+            run: run.id.clone(),
+            time,
+            rows: run.rows_written.clone().into_iter().collect(),
+            quarantined: run.rows_quarantined,
+            changed,
+        };
+        transaction.try_put(&key, &delivered)
     })
 }
 
@@ -129,9 +138,8 @@ pub(crate) fn dataset_to_api(
         ..api::Dataset::default()
     };
 
-    if let Some(writer) = &dataset.writer {
-        let stored = tracks::for_writer(catalog, dataset)
-            .into_iter()
+    if let Some(writer) = dataset.writer() {
+        let stored = tracks::for_dataset(catalog, dataset, &writer.scenario)
             .map(|track| DELIVERED.get(barn, &track));
         let last = stored
             .collect::<Result<Vec<_>, _>>()?
@@ -145,11 +153,11 @@ pub(crate) fn dataset_to_api(
     Ok(described)
 }
 
-/// The outcomes of the datasets of each catalog, in their order. Schedules are not considered.
+/// The outcomes of each writer of each dataset of each catalog. Schedules are not considered.
 pub(crate) fn outcomes(
     barn: &Barn,
     catalogs: &[Arc<Catalog>],
-) -> Result<Vec<Vec<RunOutcomes>>, BarnError> {
+) -> Result<Vec<Vec<Vec<RunOutcomes>>>, BarnError> {
     let (delivered, results, intervals) = (
         DELIVERED.rows(barn)?,
         RESULTS.rows(barn)?,
@@ -161,8 +169,8 @@ pub(crate) fn outcomes(
         by_track(&intervals),
     );
 
-    let outcome = |catalog: &Catalog, dataset: &Dataset| {
-        let tracks = tracks::for_writer(catalog, dataset);
+    let outcome = |catalog: &Catalog, dataset: &Dataset, writer: &DatasetWriter| {
+        let tracks = Vec::from_iter(tracks::for_dataset(catalog, dataset, &writer.scenario));
         let delivery = newest(&delivered, &tracks)
             .map(TableRow::decode)
             .transpose()?;
@@ -173,18 +181,19 @@ pub(crate) fn outcomes(
             last: newest(&results, &tracks)
                 .map(TableRow::decode)
                 .transpose()?,
-            published: delivery.map(|delivery| delivery.time),
+            published: delivery.as_ref().map(|delivery| delivery.time),
+            changed: delivery.and_then(|it| it.changed.get(&writer.sink).copied()),
             intervals: record.unwrap_or_default().ledger,
             ..RunOutcomes::default()
         })
     };
 
     let of_catalog = |catalog: &Arc<Catalog>| {
-        catalog
-            .datasets
-            .iter()
-            .map(|it| outcome(catalog, it))
-            .collect()
+        let of_dataset = |dataset: &Dataset| {
+            let writers = dataset.writers.iter();
+            writers.map(|it| outcome(catalog, dataset, it)).collect()
+        };
+        catalog.datasets.iter().map(of_dataset).collect()
     };
     catalogs.iter().map(of_catalog).collect()
 }

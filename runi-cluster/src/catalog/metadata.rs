@@ -87,22 +87,13 @@ pub(crate) fn record_run(
     Ok(transaction.put(&table.key(&run.id), run))
 }
 
-/// Whether a run read no new rows after a successful `last` run that quarantined some. Such a run
-/// must not replace that result.
+/// Whether a run must not replace the `last` result, because it has read no rows.
 fn is_idle(
     run: &RunSummary,
     last: Option<TableRow<RunSummary, Protobuf>>,
 ) -> Result<bool, BarnError> {
-    let is_good = |run: &RunSummary| {
-        run.state() == State::Succeeded && run.checks.iter().all(|check| check.holds)
-    };
-    if !is_good(run) || run.rows_read > 0 {
-        return Ok(false);
-    }
-    Ok(last
-        .map(|entry| entry.decode())
-        .transpose()?
-        .is_some_and(|last| is_good(&last) && last.rows_quarantined > 0))
+    let last = last.map(|entry| entry.decode()).transpose()?;
+    Ok(last.is_some_and(|last| runi_catalog::keeps_warning(run, &last)))
 }
 
 fn examples_key(run: &Run) -> Key<QuarantineSample, Protobuf> {

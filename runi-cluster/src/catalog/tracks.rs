@@ -58,15 +58,6 @@ pub(crate) fn for_dataset(
         .chain((!dataset.moved.contains(scenario)).then(|| path.shared_track()))
 }
 
-/// The tracks of the scenario that writes a dataset. Empty for an input.
-pub(crate) fn for_writer(catalog: &Catalog, dataset: &Dataset) -> Vec<TrackId> {
-    dataset
-        .writer
-        .iter()
-        .flat_map(|writer| for_dataset(catalog, dataset, &writer.scenario))
-        .collect()
-}
-
 /// The most recently written result among these tracks.
 fn last_result(
     barn: &Barn,
@@ -138,7 +129,7 @@ fn add(
         transaction = intervals::record(barn, transaction, track, run, summary)?;
     }
     if run.state() == State::Succeeded && !run.job().is_some() && !drift::is_outdated(barn, run)? {
-        transaction = deliveries::deliver(transaction, &tracks, summary)?;
+        transaction = deliveries::deliver(barn, transaction, &tracks, summary)?;
     }
     Ok(transaction)
 }

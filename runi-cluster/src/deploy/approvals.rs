@@ -189,7 +189,12 @@ impl Approvals {
             return Ok(ApprovalStatus::Granted(transaction, Vec::new()));
         }
 
-        let id: String = blake3::hash(&to_json(&(&change, &herds))?)
+        // Earlier versions do not know the artifact, and must compute the same id. The title has it.
+        let identity = ChangeRequest {
+            artifact: String::new(),
+            ..change.clone()
+        };
+        let id: String = blake3::hash(&to_json(&(&identity, &herds))?)
             .to_hex()
             .chars()
             .take(ID_LENGTH)

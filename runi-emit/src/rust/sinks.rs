@@ -304,6 +304,7 @@ impl<'a> ScenarioWriter<'a> {
         let format = format(&sink.location, &mut self.body)?;
         let is_table = sink.location.format == StorageFormat::Delta;
         reject(&[
+            (sink.record_lineage, "`[lineage] records`"),
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
             (sink.time_travel.is_some(), "`time_travel=`"),

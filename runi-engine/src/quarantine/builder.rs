@@ -158,13 +158,14 @@ impl QuarantineBuilder {
         reasons: &dyn Fn(usize) -> Vec<QuarantineReason>,
         sensitive: &FxHashSet<String>,
     ) -> Result<(), EngineError> {
-        if let Some(origin) = &rows.origin {
+        let origin = rows.origin.as_ref().filter(|it| it.chunk.raw.has_cells());
+        if let Some(origin) = origin {
             origin.chunk.raw.fetch()?;
         }
 
         let contract = contract.map(ContractBinding::id);
         for row in selected.set_indices() {
-            let describe = |is_raw: bool| match &rows.origin {
+            let describe = |is_raw: bool| match origin {
                 Some(origin) => Ok(self.source_record(origin, row, sensitive, is_raw)),
                 None => Ok::<_, EngineError>((
                     SourcePosition::default(),

@@ -1,14 +1,17 @@
 //! Buffers rows until the whole input has been read, spilling to a spool file if necessary.
 //!
-//! A spooled row loses its origin, so the quarantine shows its current values instead of the source
-//! record. Its rules are evaluated again when it is read back.
+//! A spooled row keeps its position but loses its source record, so the quarantine shows its current
+//! values instead. Its rules are evaluated again when it is read back.
 
 use super::spool::SpoolWriter;
 use crate::error::EngineError;
 use crate::rules::RuleVerdicts;
 use crate::rules::keys::BatchPosition;
+use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt64Array};
+use arrow::datatypes::{DataType, Field, Schema, UInt64Type};
+use arrow::error::ArrowError;
 use runi_io::batches::MemoryFootprint;
-use runi_io::rows::RowBatch;
+use runi_io::rows::{RawCell, RawRecords, RowBatch, SourceChunk};
 use runi_model::lock;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -38,8 +41,65 @@ pub(crate) struct BufferedRows {
     memory: Vec<BufferedBatch>,
     used: MemoryFootprint,
     spool: Option<Arc<SpoolWriter>>,
-    /// The position of each spooled batch, with its index in the spool.
-    spooled: Vec<(BatchPosition, usize)>,
+    spooled: Vec<SpooledBatch>,
+}
+
+/// A batch in the spool, where its last column has the record number of each row.
+struct SpooledBatch {
+    position: BatchPosition,
+    /// Its index in the spool.
+    index: usize,
+    /// The names of the source and of the file, if the rows have an origin.
+    origin: Option<(Arc<str>, Arc<str>)>,
+}
+
+/// What remains of the source records of a spooled batch.
+#[derive(Debug)]
+struct RecordNumbers(UInt64Array);
+
+impl RawRecords for RecordNumbers {
+    fn has_cells(&self) -> bool {
+        false
+    }
+
+    fn cells(&self, _: usize) -> Vec<RawCell> {
+        Vec::new()
+    }
+
+    fn number(&self, row: usize) -> u64 {
+        self.0.value(row)
+    }
+
+    fn line(&self, _: usize) -> Option<u64> {
+        None
+    }
+}
+
+fn with_record_numbers(rows: &RowBatch) -> Result<RecordBatch, ArrowError> {
+    let origin = rows.origin.as_ref();
+    let number = |row| origin.map_or(0, |it| it.chunk.raw.number(it.record(row)));
+    let numbers: ArrayRef = Arc::new(UInt64Array::from_iter_values((0..rows.len()).map(number)));
+
+    let mut fields = rows.batch.schema_ref().fields().to_vec();
+    fields.push(Arc::new(Field::new("$record", DataType::UInt64, false)));
+    let columns = rows.batch.columns().iter().cloned().chain([numbers]);
+    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns.collect())
+}
+
+impl SpooledBatch {
+    /// The inverse of [`with_record_numbers`].
+    fn restore(self, mut batch: RecordBatch) -> RowBatch {
+        let numbers = batch.remove_column(batch.num_columns() - 1);
+        let Some((source, file)) = self.origin else {
+            return RowBatch {
+                batch,
+                origin: None,
+            };
+        };
+
+        let raw = Box::new(RecordNumbers(numbers.as_primitive::<UInt64Type>().clone()));
+        RowBatch::from_chunk(batch, SourceChunk { source, file, raw })
+    }
 }
 
 impl Default for RowBuffer {
@@ -76,7 +136,8 @@ impl RowBuffer {
             return Ok(());
         }
 
-        let batch = &buffered.rows.batch;
+        let batch = &with_record_numbers(&buffered.rows)
+            .map_err(EngineError::context("cannot write a spool file"))?;
         let existing = lock(&self.rows).spool.clone();
         let spool = match existing {
             Some(spool) => spool,
@@ -87,8 +148,13 @@ impl RowBuffer {
             }
         };
 
-        let index = spool.append(batch)?;
-        lock(&self.rows).spooled.push((buffered.position, index));
+        let chunk = buffered.rows.origin.as_ref().map(|origin| &origin.chunk);
+        let spooled = SpooledBatch {
+            position: buffered.position,
+            index: spool.append(batch)?,
+            origin: chunk.map(|it| (Arc::clone(&it.source), Arc::clone(&it.file))),
+        };
+        lock(&self.rows).spooled.push(spooled);
         Ok(())
     }
 
@@ -110,7 +176,7 @@ impl BufferedRows {
         take: &mut dyn FnMut(BufferedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         let mut spooled = self.spooled;
-        spooled.sort_unstable();
+        spooled.sort_unstable_by_key(|it| (it.position, it.index));
 
         let mut memory = self.memory;
         memory.sort_by_key(|buffered| buffered.position);
@@ -120,19 +186,17 @@ impl BufferedRows {
             let spool = spool.finish();
             // Positions are unique. In a tie, the spooled batch would come first, although it was
             // added later.
-            for (position, index) in spooled {
+            for spooled in spooled {
+                let position = spooled.position;
                 while let Some(buffered) = memory.next_if(|buffered| buffered.position < position) {
                     take(buffered)?;
                 }
                 let batch = spool
-                    .batch(index)
+                    .batch(spooled.index)
                     .map_err(EngineError::context("cannot read a spool file"))?;
                 take(BufferedBatch {
                     position,
-                    rows: RowBatch {
-                        batch,
-                        origin: None,
-                    },
+                    rows: spooled.restore(batch),
                     verdicts: None,
                 })?;
             }
@@ -145,24 +209,26 @@ impl BufferedRows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
+    use arrow::array::Int64Array;
     use arrow::datatypes::Int64Type;
 
-    /// The ten numbers from `10 * seq`.
+    /// The ten numbers from `10 * seq`. Each is the record with that number.
     fn numbers(seq: i64) -> BufferedBatch {
         let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(10 * seq..10 * seq + 10));
+        let chunk = SourceChunk {
+            source: "numbers".into(),
+            file: "numbers.csv".into(),
+            raw: Box::new(RecordNumbers((10 * seq as u64..).take(10).collect())),
+        };
         BufferedBatch {
             position: BatchPosition::new(seq as u64, 0),
-            rows: RowBatch {
-                batch: RecordBatch::try_from_iter([("id", ids)]).unwrap(),
-                origin: None,
-            },
+            rows: RowBatch::from_chunk(RecordBatch::try_from_iter([("id", ids)]).unwrap(), chunk),
             verdicts: None,
         }
     }
 
     #[test]
-    fn batches_that_threads_spool_concurrently_return_in_order() {
+    fn batches_that_threads_spool_concurrently_return_in_order_with_their_positions() {
         let buffer = RowBuffer {
             max_bytes: 1000,
             rows: Mutex::default(),
@@ -187,6 +253,11 @@ mod tests {
         rows.drain(&mut |buffered| {
             let ids = buffered.rows.batch.column(0).as_primitive::<Int64Type>();
             found.extend_from_slice(ids.values());
+
+            let origin = buffered.rows.origin.unwrap();
+            assert_eq!(buffered.rows.batch.num_columns(), 1);
+            assert_eq!(&*origin.chunk.file, "numbers.csv");
+            assert_eq!(origin.chunk.raw.number(9), ids.value(9) as u64);
             Ok(())
         })
         .unwrap();

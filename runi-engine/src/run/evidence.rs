@@ -69,16 +69,17 @@ pub(super) fn batch_evidence<'a>(
 }
 
 /// Whether the same code writes the same bytes for the same files. The order of a `select`'s rows
-/// depends on the options of the run, and a mask on its key.
+/// depends on the options of the run, a mask on its key, and metadata columns on the run itself.
 fn has_stable_bytes(pipeline: &Pipeline) -> bool {
     let mut nodes = pipeline.nodes.iter();
     let has_query = nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
-    let uses_key = |sink: &SinkNode| {
-        sink.location.encryption_key().is_some()
+    let varies = |sink: &SinkNode| {
+        sink.metadata
+            || sink.location.encryption_key().is_some()
             || sink.columns.iter().any(|column| column.mask.is_some())
     };
 
-    !has_query && !pipeline.sinks.iter().any(uses_key)
+    !has_query && !pipeline.sinks.iter().any(varies)
 }
 
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use super::context::RunContext;
 use crate::error::EngineError;
-use arrow::array::{ArrayRef, Int64Array};
+use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use datafusion::common::ScalarValue;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::rows::RowBatch;
@@ -75,4 +75,12 @@ impl RowMetadata {
             }
         }
     }
+}
+
+/// The indexes of the columns that make up a row. Metadata columns differ in every run, so they must
+/// not count when rows are compared.
+pub(super) fn data_columns(batch: &RecordBatch) -> Vec<usize> {
+    let fields = batch.schema_ref().fields().iter().enumerate();
+    let data = fields.filter(|(_, field)| !MetadataColumn::is_reserved(field.name()));
+    data.map(|(index, _)| index).collect()
 }

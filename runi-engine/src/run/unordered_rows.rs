@@ -1,14 +1,15 @@
 //! Hashes the rows of an output regardless of their encoding, and separately their order.
 //!
 //! The same rows can have another digest: a `select` on several cores delivers them in another
-//! order in each run, and executors divide them into other files and row groups. Without this hash,
-//! a downstream append would add the same snapshot again, and the readers of a scenario that is
-//! never fresh would run every time.
+//! order in each run, executors divide them into other files and row groups, and metadata columns
+//! name the run. Without this hash, a downstream append would add the same snapshot again, and the
+//! readers of a scenario that is never fresh would run every time.
 
 use super::connect::CompiledPipeline;
 use super::context::RunContext;
 use super::distributed::PartMeasure;
 use super::execution::TreeInput;
+use super::row_metadata::data_columns;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use arrow::row::{RowConverter, SortField};
@@ -44,7 +45,7 @@ pub(super) fn wrap(
     // Other scenarios only run after a change, so the hash rarely keeps their readers fresh.
     let is_never_fresh = context.input_versions.is_none();
     let is_order_arbitrary = has_arbitrary_order(sink, compiled);
-    let is_needed = is_batch_compared || is_never_fresh && is_order_arbitrary;
+    let is_needed = is_batch_compared || sink.metadata || is_never_fresh && is_order_arbitrary;
 
     if !is_needed || context.stream.is_some() {
         return output;
@@ -59,7 +60,7 @@ pub(super) fn wrap_copy(
     spec: &SinkSpec<'_>,
     output: Box<dyn SinkWriter>,
 ) -> Box<dyn SinkWriter> {
-    if !pipeline.has_incremental_readers {
+    if !pipeline.has_incremental_readers && !sink.metadata {
         return output;
     }
 
@@ -151,7 +152,8 @@ fn multiply(left: u64, right: u64) -> u64 {
 ///
 /// The hash function may change with the toolchain. Loads are then only compared by their bytes.
 fn hash_rows(batch: &RecordBatch) -> Option<RowHashes> {
-    let columns = batch.columns();
+    let data = batch.project(&data_columns(batch)).ok()?;
+    let columns = data.columns();
     let fields = columns
         .iter()
         .map(|column| SortField::new(column.data_type().clone()));

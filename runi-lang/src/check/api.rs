@@ -274,6 +274,8 @@ pub struct EndpointFacts {
     /// Whether a sink preserves the existing rows of its target, so that several sinks can share
     /// it.
     pub is_incremental: bool,
+    /// Whether a sink has `metadata=false`, which overrides the workspace's `[lineage]`.
+    pub rejects_metadata: bool,
     /// The name of its contract. For a source whose contract is inferred from a sink without one,
     /// the qualified name of that sink.
     pub contract: Option<String>,
@@ -351,6 +353,7 @@ impl EndpointFacts {
             partition_files: None,
             format,
             is_incremental: false,
+            rejects_metadata: false,
             contract: None,
             is_inferred: false,
             columns: Vec::new(),

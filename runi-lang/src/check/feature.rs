@@ -213,6 +213,7 @@ fn endpoint_facts(
             .nulls()
             .is_some_and(|nulls| nulls != CsvDialect::default().nulls),
         is_incremental: endpoint.mode != SinkMode::Overwrite,
+        rejects_metadata: args.text("metadata") == Some("false"),
         contract: args.text("contract").map(str::to_owned),
         labeled,
         table: endpoint.table.clone(),

@@ -107,6 +107,9 @@ impl Workspace {
                 let more: Vec<String> = more.collect();
                 node.sensitive.extend(more);
             }
+            if self.manifest().record_lineage {
+                add_record_lineage(&mut pipeline, facts);
+            }
             pipelines.push(pipeline);
         }
 
@@ -114,9 +117,6 @@ impl Workspace {
         for sink in pipelines.iter_mut().flat_map(|it| &mut it.sinks) {
             let masks = derived.get(&sink.dataset_location().path);
             sink.upstream_masks = masks.cloned().unwrap_or_default();
-            if self.manifest().record_lineage && takes_record_lineage(sink) {
-                (sink.metadata, sink.record_lineage) = (true, true);
-            }
         }
 
         add_writers(&mut pipelines, &all, &sensitive, &derived);
@@ -154,6 +154,16 @@ impl Workspace {
             tree: self.tree.as_ref(),
             db: Mutex::new(self.db.clone()),
             features: Mutex::default(),
+        }
+    }
+}
+
+fn add_record_lineage(pipeline: &mut Pipeline, facts: &ScenarioFacts) {
+    for sink in &mut pipeline.sinks {
+        let mut declared = facts.sinks.iter();
+        let is_rejected = declared.any(|it| it.view == sink.name && it.rejects_metadata);
+        if takes_record_lineage(sink) && !is_rejected {
+            (sink.metadata, sink.record_lineage) = (true, true);
         }
     }
 }

@@ -3,7 +3,7 @@
 // `test_dashboard.py` runs one journey at a time. With `RUNI_SCREENSHOTS=DIR`, it stores a picture of each page.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
@@ -127,11 +127,122 @@ async function investigate(page, first) {
   assert.equal(await page.getByRole("cell", { name: MARKUP }).count(), 1);
 }
 
+/** Searches the whole graph for a column, traces it, and moves around. */
+async function exploreGraph(page, first) {
+  await page.goto(first);
+  await follow(page, "Lineage", /graph/);
+  await tabTo(page, "find");
+  await page.keyboard.type("gold <b notional");
+  await page.keyboard.press("Enter");
+  const panel = page.locator("#selection");
+  await panel.getByRole("button", { name: "notional", exact: true }).click();
+  assert.match(await panel.ariaSnapshot(), /Column notional[^]*Upstream[^]*out\/silver\/trades: notional/);
+  const traced = () => page.locator("svg a.traced .detail").allTextContents();
+  assert.ok((await traced()).some((columns) => columns.includes("price")), "the trace reaches the input");
+  await inspect(page, "graph-trace");
+
+  const before = await traced();
+  await page.reload();
+  assert.deepEqual(await traced(), before, "the URL keeps the selection");
+
+  const view = async () => (await page.locator("svg.lineage").getAttribute("viewBox")).split(" ").map(Number);
+  const [x, , width] = await view();
+  const frame = await page.locator("svg.lineage").boundingBox();
+  await page.mouse.move(frame.x + 10, frame.y + 10);
+  await page.mouse.down();
+  await page.mouse.move(frame.x + 110, frame.y + 10, { steps: 4 });
+  await page.mouse.up();
+  assert.ok((await view())[0] < x, "dragging pans");
+  assert.deepEqual(await traced(), before, "dragging is no click");
+  await page.getByRole("button", { name: "Zoom in" }).click();
+  assert.ok((await view())[2] < width);
+}
+
 async function staticSite() {
   runi("run");
   const site = pathToFileURL(runi("dashboard", "--out", path.join(scratch, "site"))).href;
   await investigate(await open("desktop"), site);
-  assert.equal((await crawl(await open("phone"), site, "files")).length, 6);
+  await exploreGraph(await open("desktop"), site);
+  const kinds = await crawl(await open("phone"), site, "files");
+  assert.deepEqual(kinds.sort(), ["columns", "dataset", "graph", "groups", "index", "intervals", "quarantine", "run", "runs"]);
+}
+
+const day = (before) => new Date(Date.now() - before * 86_400_000).toISOString().slice(0, 10);
+const [FIRST_DAY, BAD_DAY, LAST_DAY] = [3, 2, 1].map(day);
+
+function write(file, text) {
+  fs.mkdirSync(path.dirname(path.join(options.cwd, file)), { recursive: true });
+  fs.writeFileSync(path.join(options.cwd, file), text);
+}
+
+const writeDay = (date, divisor) => write(`data/${date}.csv`, `day,n\n${date},${divisor}\n`);
+
+/** Switches to a workspace with the daily chain load → clean → daily → report, in which `load` fails on one day. */
+function useChain() {
+  options.cwd = path.join(scratch, "chain");
+  const scenario = (name, source, query) =>
+    `Scenario: ${name}\n  @interval(day)\n  @source(${source}, contract=Row) as rows\n  @do ${query}\n  @sink(type=delta, path="out/${name}", mode=append)\n\n`;
+  const copy = (name, from) => scenario(name, `type=delta, path="out/${from}"`, "select day, n from rows where day >= $start and day < $end");
+  const load = scenario("load", 'type=csv, path="data/${start}.csv"', "select day, 100 // n as n from rows");
+
+  write("Runi.toml", '[workspace]\nname = "chain"\n');
+  write("contracts/row.contract", "Contract: Row\n  day  date\n  n    int64\n");
+  write("features/chain.dsl", `Feature: Chain\n\n${load}${copy("clean", "load")}${copy("daily", "clean")}${copy("report", "daily")}`);
+  for (const date of [FIRST_DAY, BAD_DAY, LAST_DAY]) writeDay(date, date === BAD_DAY ? 0 : 1);
+}
+
+/** Loads each day with a command such as `runi run`. */
+function loadDays(...command) {
+  for (const date of [FIRST_DAY, BAD_DAY, LAST_DAY]) {
+    const { status } = spawnSync(program, [...command, "load+", "--start", date, "--end", date], options);
+    assert.equal(status === 0, date !== BAD_DAY, date);
+  }
+}
+
+const verdict = (page, text) => page.locator(".verdict").filter({ hasText: text }).waitFor();
+
+/** From the link in an alert to the cause, which is three levels upstream, and to a finished backfill. */
+async function onCall() {
+  useChain();
+  await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
+  runi("apply", "--wait");
+  loadDays("runs", "trigger", "--wait");
+
+  const dashboard = await start(["dashboard"], "stdout", /^http/);
+  for (const screen in SCREENS) await crawl(await open(screen), `${dashboard}index.html`, `on-call-${screen}`);
+
+  const { id } = JSON.parse(runi("cluster", "catalog", "--format", "json")).find(({ location }) => location === "out/report");
+  const [page, report] = [await open("desktop"), await open("desktop")];
+  for (const tab of [page, report]) await tab.goto(`${dashboard}dataset-${id}.html`);
+
+  await page.locator(".verdict").getByRole("link", { name: "out/load" }).click();
+  await verdict(page, new RegExp(`${BAD_DAY}[^]*zero`, "i"));
+  writeDay(BAD_DAY, 1);
+  await page.getByRole("button", { name: "Backfill" }).click();
+  for (const tab of [page, report]) await verdict(tab, "Good");
+  assert.equal(await report.locator(".cells .good").count(), 3);
+}
+
+/** An open page follows the runs of another terminal, and outlasts a lost connection. */
+async function localDashboard() {
+  useChain();
+  const page = await open("desktop");
+  await page.goto(await start(["dashboard"], "stdout", /^http/));
+  await page.getByRole("link", { name: "out/load", exact: true }).click();
+  await verdict(page, "No run");
+
+  loadDays("run");
+  await verdict(page, "Failed");
+  await inspect(page, "local-dataset");
+  const [, ...repair] = (await page.locator("code", { hasText: "runi run" }).textContent()).split(" ");
+
+  await page.context().setOffline(true);
+  await page.getByRole("alert").filter({ hasText: "Not connected" }).waitFor();
+  writeDay(BAD_DAY, 1);
+  runi(...repair);
+  await page.context().setOffline(false);
+  await verdict(page, "Good");
+  assert.ok(await page.locator("#connection").isHidden());
 }
 
 async function documentationSite() {
@@ -183,6 +294,6 @@ async function signIn() {
   assert.equal((await page.goto(`https://${member}/dashboard/`)).status(), 401);
 }
 
-await { staticSite, documentationSite, liveDashboard, signIn }[journey]();
+await { staticSite, documentationSite, liveDashboard, localDashboard, onCall, signIn }[journey]();
 await browser.close();
 process.exit();

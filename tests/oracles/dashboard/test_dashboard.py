@@ -12,7 +12,15 @@ from support.workspace import (
 
 
 @pytest.mark.parametrize(
-    "journey", ["staticSite", "documentationSite", "liveDashboard", "signIn"]
+    "journey",
+    [
+        "staticSite",
+        "documentationSite",
+        "liveDashboard",
+        "localDashboard",
+        "onCall",
+        "signIn",
+    ],
 )
 def test_user_journey(runi, node_modules, tmp_path, journey):
     script = Path(__file__).with_name("dashboard.mjs")

@@ -122,6 +122,8 @@ fn every_shipped_metric_exists(metrics: &str) {
             .filter(|name| !name.starts_with("runi_gitops_"))
             .filter(|name| !name.starts_with("runi_active_") || *name == "runi_active_runs")
             .filter(|name| *name != "runi_dataset_missing_intervals")
+            // An external label.
+            .filter(|name| *name != "runi_url")
             .collect();
         assert!(
             used.len() > 5 && used.is_subset(&known),

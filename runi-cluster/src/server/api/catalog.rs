@@ -12,8 +12,9 @@ use crate::scheduling::status::rate;
 use crate::server::cluster::Cluster;
 use crate::store::keys::EnvironmentId;
 use crate::store::keys::HerdId;
+use crate::util::blocking;
 use runi_api::v1 as api;
-use runi_catalog::{Catalog, Dataset, DatasetRow};
+use runi_catalog::{Catalog, Dataset, DatasetRow, RatedCatalog};
 use runi_lang::workspace::Permission;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +29,14 @@ fn parse_page_token(token: &str) -> Option<(&str, &str, usize)> {
     let (rest, sink) = token.rsplit_once('/')?;
     let (deployment, scenario) = rest.rsplit_once('/')?;
     Some((deployment, scenario, sink.parse().ok()?))
+}
+
+async fn rate_in_background(
+    cluster: &Cluster,
+    catalogs: Vec<Arc<Catalog>>,
+) -> Result<Vec<RatedCatalog>, Status> {
+    let barn = cluster.barn.clone();
+    blocking(move || Ok(rate(&barn, &catalogs)?)).await
 }
 
 pub(super) async fn list_datasets(
@@ -84,10 +93,11 @@ pub(super) async fn list_datasets(
         }
     }
 
+    let rated = rate_in_background(cluster, catalogs).await?;
     let (mut datasets, mut last) = (Vec::new(), String::new());
     let access = cluster.auth.access(&caller)?;
     let allows = access.memoized();
-    for rated in &rate(&cluster.barn, &catalogs)? {
+    for rated in &rated {
         let is_wanted = |row: &DatasetRow<'_>| {
             row.allows(&allows, Permission::ReadCatalog)
                 && (herd.is_empty() || row.dataset.herd == herd)
@@ -96,7 +106,7 @@ pub(super) async fn list_datasets(
         let key: &str = id.as_ref();
         let mut written: BTreeMap<&str, Vec<DatasetRow<'_>>> = BTreeMap::new();
         for row in rated.rows().filter(is_wanted) {
-            if let Some(writer) = &row.dataset.writer {
+            if let Some(writer) = row.dataset.writer() {
                 written.entry(&writer.scenario).or_default().push(row);
             }
         }
@@ -211,8 +221,9 @@ pub(super) async fn get_dataset(
     });
 
     let barn = &cluster.barn;
+    let own = catalogs.iter().filter(|it| it.find(&dataset.id).is_some());
+    let rated = rate_in_background(cluster, own.cloned().collect()).await?;
     let access = cluster.auth.access(&caller)?;
-    let rated = rate(barn, &catalogs)?;
     let row = rated.iter().find_map(|rated| rated.find(&dataset.id));
     let described = row.map(|row| deliveries::dataset_to_api(barn, row, &access.memoized()));
 

@@ -329,12 +329,7 @@ fn schedule_of(barn: &Barn, row: DatasetRow<'_>) -> Result<Option<PauseState>, B
         environment,
         ..
     } = row.catalog;
-    let Some((writer, scenario)) = row
-        .dataset
-        .writer
-        .as_ref()
-        .zip(row.catalog.writer_of(row.dataset))
-    else {
+    let Some((writer, scenario)) = row.writer.zip(row.scenario()) else {
         return Ok(None);
     };
 

@@ -3,7 +3,7 @@
 use crate::scheduling::status::rate;
 use crate::server::cluster::Cluster;
 use crate::store::BarnError;
-use runi_catalog::{Allows, DatasetRow, IntervalRange, RatedCatalog};
+use runi_catalog::{Allows, DatasetRow, RatedCatalog};
 use runi_lang::workspace::Permission;
 use runi_telemetry::metrics::{Metric, Metrics};
 
@@ -13,7 +13,7 @@ const STATUS: Metric = Metric(
 );
 const MISSING: Metric = Metric(
     "runi_dataset_missing_intervals",
-    "Intervals that have failed, were skipped, or lie between loaded ones.",
+    "Intervals without rows that have failed, were skipped, or lie between loaded ones.",
 );
 const ANOMALIES: Metric = Metric(
     "runi_dataset_anomalies",
@@ -40,7 +40,7 @@ pub(super) fn add_metrics(
             status,
             ..
         } = row;
-        let Some(writer) = dataset.writer.as_ref().filter(|it| !it.is_quarantine) else {
+        let Some(writer) = row.writer.filter(|it| !it.is_quarantine) else {
             continue;
         };
         let own = [
@@ -65,16 +65,8 @@ pub(super) fn add_metrics(
 
         let anomalies = outcome.last.as_ref().map_or(0, |run| run.anomalies.len());
         metrics.add(ANOMALIES, &own, anomalies as f64);
-        if catalog
-            .writer_of(dataset)
-            .is_some_and(|it| it.interval.is_some())
-        {
-            let missing = outcome
-                .intervals
-                .missing()
-                .into_iter()
-                .map(IntervalRange::count);
-            metrics.add(MISSING, &own, missing.sum::<u64>() as f64);
+        if row.scenario().is_some_and(|it| it.interval.is_some()) {
+            metrics.add(MISSING, &own, outcome.intervals.count_absent() as f64);
         }
     }
     Ok(())

@@ -10,6 +10,7 @@ use crate::error::EngineError;
 use crate::mask::EncryptionKey;
 use crate::run::context::RunContext;
 use crate::run::retraction::has_retractions;
+use crate::run::row_metadata::data_columns;
 use crate::run::since::{NULL, Position, hash_columns, positions};
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::compute::{cast, filter_record_batch};
@@ -226,7 +227,7 @@ impl TombstoneWriter {
         batch: &RecordBatch,
         changes: &[RowChange],
     ) -> Result<(), StorageError> {
-        let columns: Vec<usize> = (0..batch.num_columns()).collect();
+        let columns = data_columns(batch);
         let hashes = hash_columns(batch, &columns, None).map_err(StorageError::context(CONTEXT))?;
         self.row_hash_sum = hashes
             .into_iter()
