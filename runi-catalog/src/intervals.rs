@@ -6,10 +6,13 @@ use runi_model::interval::{Interval, IntervalUnit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::SystemTime;
 
 /// The number of failed or skipped intervals whose runs are remembered. Older ones remain visible
 /// as gaps.
 const MAX_FAILURES: usize = 400;
+/// The number of reloads that a ledger remembers.
+const MAX_RELOADS: usize = 100;
 
 /// Consecutive intervals of one unit. Both bounds are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -116,6 +119,11 @@ pub struct IntervalLedger {
     loaded: Vec<IntervalRange>,
     stale: Vec<IntervalRange>,
     failures: BTreeMap<Interval, IntervalFailure>,
+    /// The intervals whose runs have succeeded. Those that are no longer loaded were deleted.
+    completed: Vec<IntervalRange>,
+    /// When loaded intervals got other rows, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reloads: Vec<(Interval, SystemTime)>,
 }
 
 impl IntervalLedger {
@@ -146,6 +154,8 @@ impl IntervalLedger {
         let is_skipped = run.upstream_failed && !contains(&self.loaded, interval);
         if run.state() == State::Succeeded {
             self.failures.remove(&interval);
+            let completed = self.completed.iter().copied();
+            self.completed = IntervalRange::merged(completed.chain([interval.into()]));
         } else if run.state() == State::Failed || is_skipped {
             let failure = IntervalFailure {
                 run: run.id.clone(),
@@ -160,14 +170,51 @@ impl IntervalLedger {
         }
     }
 
+    /// Records that a run has written `interval`, which only matters if it was loaded before.
+    pub fn add_write(&mut self, interval: Interval, time: SystemTime) {
+        if contains(&self.loaded, interval) {
+            self.reloads.retain(|(other, _)| *other != interval);
+            self.reloads.push((interval, time));
+            self.reloads
+                .drain(..self.reloads.len().saturating_sub(MAX_RELOADS));
+        }
+    }
+
+    pub(crate) fn reloads(&self) -> &[(Interval, SystemTime)] {
+        &self.reloads
+    }
+
+    /// Marks the loaded intervals that overlap the `changed` ones of an input as stale.
+    pub(crate) fn invalidate(&mut self, changed: impl Iterator<Item = Interval>) {
+        let Some(unit) = self.loaded.first().map(|range| range.first.unit) else {
+            return;
+        };
+        let overlapping = changed.flat_map(|changed| {
+            let own =
+                std::iter::successors(Some(unit.containing(changed.start())), |it| Some(it.next()));
+            own.take_while(move |it| it.overlaps(changed))
+        });
+
+        let stale = overlapping.filter(|it| contains(&self.loaded, *it));
+        let stale = stale.map(Into::into).chain(self.stale.iter().copied());
+        self.stale = IntervalRange::merged(stale);
+    }
+
+    /// Stops expecting the intervals of earlier runs to be loaded.
+    pub(crate) fn forget_completed(&mut self) {
+        self.completed.clear();
+    }
+
     /// Drops the intervals that an earlier version of the scenario had.
     pub fn retain_unit(&mut self, unit: Option<IntervalUnit>) {
         self.loaded.retain(|range| Some(range.first.unit) == unit);
         self.stale.retain(|range| Some(range.first.unit) == unit);
         self.failures.retain(|it, _| Some(it.unit) == unit);
+        self.completed
+            .retain(|range| Some(range.first.unit) == unit);
     }
 
-    /// `None` before the first loaded interval and after the last one, unless it has failed.
+    /// `None` before the first loaded interval and after the last one, unless it has had a run.
     #[must_use]
     pub fn state(&self, interval: Interval) -> Option<IntervalState> {
         if let Some(failure) = self.failures.get(&interval) {
@@ -184,13 +231,37 @@ impl IntervalLedger {
             return Some(IntervalState::Loaded);
         }
 
-        let (first, last) = (self.loaded.first()?.first, self.loaded.last()?.last);
-        (first..last)
-            .contains(&interval)
-            .then_some(IntervalState::Missing)
+        let is_gap = self.span().is_some_and(|span| contains(&[span], interval));
+        (is_gap || contains(&self.completed, interval)).then_some(IntervalState::Missing)
     }
 
-    /// The intervals that need a backfill: failed ones, skipped ones, and gaps. Oldest first.
+    /// From the first loaded interval to the last one.
+    fn span(&self) -> Option<IntervalRange> {
+        Some(IntervalRange {
+            first: self.loaded.first()?.first,
+            last: self.loaded.last()?.last,
+        })
+    }
+
+    /// The completed intervals before and after the loaded ones.
+    fn deleted(&self) -> Vec<IntervalRange> {
+        let Some(span) = self.span() else {
+            return self.completed.clone();
+        };
+        let outside = |range: &IntervalRange| {
+            let last = range.last.min(span.first.previous());
+            let first = range.first.max(span.last.next());
+            [
+                IntervalRange { last, ..*range },
+                IntervalRange { first, ..*range },
+            ]
+        };
+
+        let parts = self.completed.iter().flat_map(outside);
+        parts.filter(|part| part.first <= part.last).collect()
+    }
+
+    /// The intervals that need a backfill: failed, skipped and deleted ones, and gaps. Oldest first.
     #[must_use]
     pub fn missing(&self) -> Vec<IntervalRange> {
         let pairs = self.loaded.iter().zip(self.loaded.iter().skip(1));
@@ -198,7 +269,8 @@ impl IntervalLedger {
             first: before.last.next(),
             last: after.first.previous(),
         });
-        IntervalRange::merged(gaps.chain(self.failures.keys().copied().map(Into::into)))
+        let failures = self.failures.keys().copied().map(Into::into);
+        IntervalRange::merged(gaps.chain(failures).chain(self.deleted()))
     }
 
     /// The number of [missing](Self::missing) intervals without rows. A failed reload leaves the
@@ -234,8 +306,10 @@ impl IntervalLedger {
 
     /// The first and the last interval that have a state.
     pub(crate) fn bounds(&self) -> Option<IntervalRange> {
-        let loaded = self.loaded.iter().flat_map(|it| [it.first, it.last]);
-        let all = loaded.chain(self.failures.keys().copied());
+        let ranges = self.loaded.iter().chain(&self.completed);
+        let all = ranges
+            .flat_map(|it| [it.first, it.last])
+            .chain(self.failures.keys().copied());
         Some(IntervalRange {
             first: all.clone().min()?,
             last: all.max()?,
@@ -287,6 +361,30 @@ mod tests {
 
         ledger.add_run(&run(14, State::Succeeded));
         assert_eq!(ledger.missing(), [days(2, 2), days(12, 13)]);
+    }
+
+    #[test]
+    fn completed_days_that_are_no_longer_loaded_are_missing() {
+        let mut ledger = IntervalLedger::default();
+        for number in [1, 2, 4, 5, 6] {
+            ledger.add_run(&run(number, State::Succeeded));
+        }
+        assert_eq!(ledger.missing(), [days(1, 2), days(4, 6)]);
+
+        ledger.observe(vec![days(5, 5)], &[]);
+        assert_eq!(ledger.missing(), [days(1, 2), days(4, 4), days(6, 6)]);
+    }
+
+    #[test]
+    fn a_reloaded_month_invalidates_its_loaded_days() {
+        let mut ledger = IntervalLedger::default();
+        ledger.observe(vec![days(3, 4)], &[]);
+
+        let month = |day: Interval| IntervalUnit::Month.containing(day.start());
+        ledger.invalidate([month(day(1)).next()].into_iter());
+        assert!(ledger.stale().is_empty());
+        ledger.invalidate([month(day(1))].into_iter());
+        assert_eq!(ledger.stale(), [days(3, 4)]);
     }
 
     #[test]

@@ -32,6 +32,7 @@ mod catalog;
 mod intervals;
 mod layout;
 pub mod local;
+mod metrics;
 pub mod pages;
 mod scenario;
 mod status;

@@ -28,7 +28,8 @@ pub struct StoredStatus {
     pub exists: Option<bool>,
     /// Why a run would change the outputs, as a clause.
     pub outdated: Option<String>,
-    pub loaded: Vec<IntervalRange>,
+    /// `None` if the state cannot be read.
+    pub loaded: Option<Vec<IntervalRange>>,
     pub stale: Vec<Interval>,
 }
 
@@ -94,6 +95,9 @@ impl RecentRuns {
         let mut summary = summarize_with(&to_api_run(&record), Some(&record));
         let earlier = scenario.runs.iter().rev().map(|run| &run.summary);
         summary.anomalies = find_anomalies(&summary, earlier);
+        if record.is_full_refresh && record.is_first_load && record.status == RunStatus::Succeeded {
+            scenario.intervals = IntervalLedger::default();
+        }
         if record.replayed.is_empty() {
             scenario.intervals.add_run(&summary);
         }
@@ -169,7 +173,10 @@ impl ScenarioRuns {
             .reduce(|last, run| if keeps_warning(run, last) { last } else { run });
 
         let mut intervals = self.intervals.clone();
-        intervals.observe(stored.loaded, &stored.stale);
+        if stored.loaded.is_none() || published.is_none() {
+            intervals.forget_completed();
+        }
+        intervals.observe(stored.loaded.unwrap_or_default(), &stored.stale);
         RunOutcomes {
             last: last.cloned(),
             published: published.and_then(|run| run.summary.time?.try_into().ok()),

@@ -4,7 +4,9 @@ use crate::catalog::Catalog;
 use crate::summary::without_credentials;
 use runi_lang::syntax::{self, FileKind, SyntaxKind, SyntaxNode};
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SourceOrigin};
+use runi_model::ir::{
+    ContractBinding, NodeKind, Pipeline, RowRoute, SinkNode, SourceOrigin, is_interval_template,
+};
 use runi_model::zone::Zone;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,6 +21,8 @@ pub struct CatalogScenario {
     pub interval: Option<IntervalUnit>,
     pub zone: Zone,
     pub is_stream: bool,
+    /// Whether its intervals accumulate in tables. A retention job may delete the others.
+    pub keeps_intervals: bool,
     /// Its source text, without the credentials in URLs. Empty until [`Catalog::load_code`].
     pub code: String,
     /// The SQL of the reusable `select` steps that it uses, by `Name@version`.
@@ -39,6 +43,14 @@ impl CatalogScenario {
         let of_sinks = pipeline.sinks.iter().map(|sink| &sink.contract);
         let contracts = of_sources.chain(of_steps).chain(of_sinks).flatten();
 
+        let is_shared_table = |sink: &SinkNode| {
+            sink.location.format.is_table() && !is_interval_template(&sink.location.path)
+        };
+        let mut outputs = pipeline
+            .sinks
+            .iter()
+            .filter(|it| it.route != RowRoute::Invalid);
+
         let layer = pipeline.layer.clone();
         Self {
             herd: pipeline.herd_in(workspace),
@@ -47,6 +59,7 @@ impl CatalogScenario {
             interval: pipeline.interval,
             zone: pipeline.zone(),
             is_stream: pipeline.stream.is_some(),
+            keeps_intervals: outputs.all(is_shared_table),
             code: String::new(),
             reused_sql: reused_sql.collect(),
             contracts: contracts

@@ -7,6 +7,7 @@ use crate::summary::sum;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, RunSummary};
 use runi_lang::workspace::Permission;
+use runi_model::interval::Interval;
 use runi_model::text::{age, number, plural};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -301,15 +302,18 @@ impl RatedCatalog {
     /// [writers](Dataset::writers).
     #[must_use]
     pub fn new(catalog: Arc<Catalog>, outcomes: Vec<Vec<RunOutcomes>>, now: SystemTime) -> Self {
-        let last_change = |own: &Vec<RunOutcomes>| own.iter().filter_map(|it| it.changed).max();
-        let changed: Vec<Option<SystemTime>> = outcomes.iter().map(last_change).collect();
+        let changes: Vec<DatasetChanges> =
+            outcomes.iter().map(|it| DatasetChanges::of(it)).collect();
 
         let mut outcomes = outcomes.into_iter();
         let rate = |dataset: &Dataset| {
-            let inputs = dataset.upstream.iter();
-            let input_change = inputs.filter_map(|at| *changed.get(*at)?).max();
+            let inputs: Vec<_> = dataset
+                .upstream
+                .iter()
+                .filter_map(|at| changes.get(*at))
+                .collect();
             let own = outcomes.next().unwrap_or_default();
-            Rating::new(&catalog, dataset, own, input_change, now)
+            Rating::new(&catalog, dataset, own, &inputs, now)
         };
         let mut ratings: Vec<Rating> = catalog.datasets.iter().map(rate).collect();
 
@@ -345,14 +349,48 @@ impl RatedCatalog {
     }
 }
 
+/// When the writers of a dataset have changed it.
+struct DatasetChanges {
+    last: Option<SystemTime>,
+    reloads: Vec<(Interval, SystemTime)>,
+}
+
+impl DatasetChanges {
+    fn of(writers: &[RunOutcomes]) -> Self {
+        let reloads = writers.iter().flat_map(|it| it.intervals.reloads());
+        Self {
+            last: writers.iter().filter_map(|it| it.changed).max(),
+            reloads: reloads.copied().collect(),
+        }
+    }
+}
+
+impl RunOutcomes {
+    /// Adds the changes of its `inputs` that the last successful run cannot have seen.
+    fn add_input_changes(&mut self, inputs: &[&DatasetChanges], is_manual: bool) {
+        let Some(published) = self.published else {
+            return;
+        };
+
+        let reloads = inputs.iter().flat_map(|input| &input.reloads);
+        let unseen = reloads.filter(|(_, time)| *time > published);
+        self.intervals
+            .invalidate(unseen.map(|(interval, _)| *interval));
+
+        if is_manual && inputs.iter().any(|input| input.last > Some(published)) {
+            let reason = "an upstream dataset has changed since its last run";
+            self.outdated = Some(reason.to_owned());
+        }
+    }
+}
+
 impl Rating {
-    /// Rates a dataset without regard to the health of its upstream datasets, which last changed at
-    /// `input_change`.
+    /// Rates a dataset without regard to the health of its `inputs`.
     fn new(
         catalog: &Catalog,
         dataset: &Dataset,
         outcomes: Vec<RunOutcomes>,
-        input_change: Option<SystemTime>,
+        inputs: &[&DatasetChanges],
         now: SystemTime,
     ) -> Self {
         let rate = |(index, (writer, mut outcome)): (usize, (&DatasetWriter, RunOutcomes))| {
@@ -360,15 +398,17 @@ impl Rating {
             outcome
                 .intervals
                 .retain_unit(scenario.and_then(|it| it.interval));
+            if !scenario.is_some_and(|it| it.keeps_intervals) {
+                outcome.intervals.forget_completed();
+            }
 
             // Schedules and streams catch up by themselves, and each interval only depends on its
-            // part of the inputs. With several writers, the input may be another one's.
+            // part of the inputs.
             let is_manual = writer.schedule.is_none()
                 && scenario.is_some_and(|it| it.interval.is_none() && !it.is_stream);
-            let has_newer_input = outcome.published.is_some() && input_change > outcome.published;
-            if is_manual && has_newer_input && dataset.writers.len() == 1 {
-                let reason = "an upstream dataset has changed since its last run";
-                outcome.outdated = Some(reason.to_owned());
+            // With several writers, an input may be another one's.
+            if dataset.writers.len() == 1 {
+                outcome.add_input_changes(inputs, is_manual);
             }
 
             Self {

@@ -109,19 +109,21 @@ impl InspectedWorkspace {
     }
 }
 
-/// The intervals that all outputs of a scenario contain, oldest first. Empty if they cannot be read.
-pub(crate) fn loaded_intervals(pipeline: &Pipeline, options: &RunOptions) -> Vec<IntervalRange> {
-    let state = pipeline
-        .interval
-        .and_then(|_| ScenarioState::load(pipeline, options).ok());
-    let spans = state.iter().flat_map(ScenarioState::spans);
-    let loaded = spans.filter(|span| span.code.is_some());
-    loaded
-        .map(|span| IntervalRange {
-            first: span.first,
-            last: span.last,
-        })
-        .collect()
+/// The intervals that all outputs of a scenario contain, oldest first. `None` if it has no
+/// `@interval`, or its state cannot be read.
+pub(crate) fn loaded_intervals(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Option<Vec<IntervalRange>> {
+    pipeline.interval?;
+    let spans = ScenarioState::load(pipeline, options).ok()?.spans();
+
+    let loaded = spans.into_iter().filter(|span| span.code.is_some());
+    let ranges = loaded.map(|span| IntervalRange {
+        first: span.first,
+        last: span.last,
+    });
+    Some(ranges.collect())
 }
 
 fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions) -> StoredStatus {

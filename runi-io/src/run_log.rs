@@ -501,6 +501,7 @@ mod tests {
             notices: Vec::new(),
             skipped_rules: std::collections::BTreeMap::new(),
             is_first_load: false,
+            is_full_refresh: false,
             distribution: None,
             artifact: None,
             promoted: None,

@@ -184,6 +184,9 @@ pub struct RunRecord {
     /// Whether the incremental sinks had no rows of this scenario, as after a full refresh.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub is_first_load: bool,
+    /// Whether the run was part of a `--full-refresh`.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub is_full_refresh: bool,
     /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` for a run from a working
     /// copy.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -6,9 +6,10 @@ use crate::catalog::{CatalogTable, ReplCatalog};
 use crate::error::ReplError;
 use crate::rows::PreviewRows;
 use crate::session::{ReplOutput, ReplSession};
+use runi_model::contract::Sensitivity;
 use runi_model::diagnostics::nearest;
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::{Pipeline, RowRoute, SinkNode};
+use runi_model::ir::{MetadataColumn, Pipeline, RowRoute, SinkNode};
 use runi_model::sql::{Influence, quote_name};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -55,7 +56,9 @@ pub fn trace_rows(
 ) -> Result<Vec<TracedRows>, ReplError> {
     let session = ReplSession::new(catalog, limit, false);
     let sinks = sinks(&session.chain.catalog);
-    let mut pending = vec![(find(&sinks, dataset)?, key.to_vec(), 0)];
+    let start = find(&sinks, dataset)?;
+    check_columns(start.sink, key)?;
+    let mut pending = vec![(start, key.to_vec(), 0)];
 
     let (mut traced, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some((at, key, depth)) = pending.pop() {
@@ -64,6 +67,10 @@ pub fn trace_rows(
         }
 
         let rows = select(&session, at, &key)?;
+        if depth == 0 && rows.table.rows.is_empty() {
+            check_clear_values(at.sink, &key)?;
+        }
+
         let mut untraced = Vec::new();
         // Without a row, there is nothing to explain.
         for (view, upstream) in upstream_of(&sinks, at).filter(|_| !rows.table.rows.is_empty()) {
@@ -125,6 +132,42 @@ fn find<'c>(sinks: &[TracedSink<'c>], name: &str) -> Result<TracedSink<'c>, Repl
                 first.sink.location.path
             )),
         ),
+    }
+}
+
+fn check_columns(sink: &SinkNode, key: &[(String, String)]) -> Result<(), ReplError> {
+    let names = || sink.columns.iter().map(|column| column.name.as_str());
+    let is_known = |name: &str| names().any(|own| own == name) || MetadataColumn::is_reserved(name);
+    let Some((unknown, _)) = key.iter().find(|(name, _)| !is_known(name)) else {
+        return Ok(());
+    };
+
+    let error = ReplError::new(format!(
+        "`{}` has no column `{unknown}`",
+        sink.location.path
+    ));
+    Err(match nearest(unknown, names()) {
+        Some(near) => error.help(format!("did you mean `{near}`?")),
+        None => error,
+    })
+}
+
+/// Fails if `key` is compared with masked values, so that finding no row proves nothing.
+fn check_clear_values(sink: &SinkNode, key: &RowKey) -> Result<(), ReplError> {
+    let is_masked = |name: &str| {
+        let contract = sink.contract.as_ref().map(|binding| &binding.contract);
+        let field = contract.and_then(|contract| contract.field(name));
+        let mut columns = sink.columns.iter();
+        field.is_some_and(|it| it.sensitivity != Sensitivity::default())
+            || columns.any(|it| it.name == name && it.mask.is_some())
+    };
+
+    match key.iter().find(|(name, _)| is_masked(name)) {
+        Some((name, _)) => Err(ReplError::new(format!(
+            "`{name}` is sensitive, so a row cannot be found by its clear value"
+        ))
+        .help("use another key, or `runi privacy erase` without `--yes` to find a person's rows")),
+        None => Ok(()),
     }
 }
 

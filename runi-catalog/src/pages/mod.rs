@@ -22,6 +22,7 @@ pub use plans::{PendingPlan, plans};
 pub use run::{LogTail, RunDetails, run};
 pub use runs::{RunFilter, runs};
 
+use crate::action::{Action, ActionForm};
 use crate::status::{Allows, DatasetRow, RatedCatalog};
 use crate::web::POLICY;
 use maud::{DOCTYPE, Markup, html};
@@ -335,13 +336,16 @@ pub fn notice(title: &str, text: &str) -> String {
     )
 }
 
-/// Renders the error of an action, with a link `back` to the page of its form.
+/// Renders the error of an action, with a link to the page of its form.
 #[must_use]
-pub fn action_failed(text: &str, back: &str) -> String {
+pub fn action_failed(text: &str, form: &ActionForm) -> String {
+    let includes_downstream =
+        matches!(&form.action, Action::Start(request) if request.scenarios.concat().ends_with('+'));
     let body = html! { main.narrow {
         h1 { "The request failed" }
         p.verdict.failed role="alert" { (sentence(text)) }
-        p { a href=(back) { "Go back" } }
+        @if includes_downstream { p { "If this is about a downstream scenario, clear “Include downstream” and try again." } }
+        p { a href=(form.back) { "Go back" } }
     } };
     document("The request failed", &body)
 }

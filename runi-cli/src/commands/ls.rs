@@ -9,15 +9,16 @@ use crate::render::text::{number, plural, table};
 use crate::shell::Shell;
 use crate::status::{FollowedLog, InspectedWorkspace};
 use crate::workspace;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use runi_catalog::{Health, RatedCatalog};
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{BackfillNotice, Runner, RunnerRequest, ScenarioPlan};
 use runi_engine::status::{DatasetSummary, IntervalSpan, ScenarioState, Status};
 use runi_lang::workspace::MissingRequirements;
 use runi_model::ir::Pipeline;
+use runi_telemetry::metrics::Metrics;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -28,7 +29,8 @@ dashboard.
 
 Examples:
   runi ls
-  runi ls +clean-orders --format json")]
+  runi ls +clean-orders --format json
+  runi ls --format prometheus")]
 pub(crate) struct LsArgs {
     /// Scenarios whose datasets to list (default: all)
     #[arg(value_name = "SCENARIO")]
@@ -36,8 +38,15 @@ pub(crate) struct LsArgs {
     #[command(flatten)]
     pub exclusions: ExcludeArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
-    pub format: DataFormat,
+    #[arg(long, value_enum, default_value_t = LsFormat::Human, value_name = "FORMAT")]
+    pub format: LsFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LsFormat {
+    Human,
+    Json,
+    Prometheus,
 }
 
 /// One sink of one scenario.
@@ -70,8 +79,12 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let selectors = args.exclusions.apply(&args.scenarios);
+    let error_format = match args.format {
+        LsFormat::Json => DataFormat::Json,
+        LsFormat::Human | LsFormat::Prometheus => DataFormat::Human,
+    };
     let (workspace, pipelines) =
-        workspace::select_pipelines(global, &selectors, args.format, shell)?;
+        workspace::select_pipelines(global, &selectors, error_format, shell)?;
     let root = workspace::root(global)?;
     let options = workspace::run_options(global, &workspace, &root, &pipelines);
     let request = RunnerRequest {
@@ -87,7 +100,10 @@ pub(super) fn exec(
     };
     let log = FollowedLog::open(&root, &workspace.environment().name)?;
     let rated = inspected.rate(&log);
-    let mut health = health_by_sink(&rated);
+    if args.format == LsFormat::Prometheus {
+        shell.print(&to_metrics(&rated, &pipelines).to_string());
+        return Ok(Exit::Ok);
+    }
 
     // One unreachable database must not hide the other datasets.
     let mut exit = Exit::Ok;
@@ -103,12 +119,13 @@ pub(super) fn exec(
         }
     }
 
+    let mut health = health_by_sink(&rated);
     for dataset in &mut datasets {
         let sink = (dataset.writer.clone(), dataset.summary.name.clone());
         dataset.health = health.remove(&sink).unwrap_or_default();
     }
 
-    if args.format == DataFormat::Json {
+    if args.format == LsFormat::Json {
         shell.print_json(&datasets)?;
         return Ok(exit);
     }
@@ -141,6 +158,18 @@ fn with_upstream(
     let pipelines = &runnable.pipelines;
     let options = workspace::run_options(global, &workspace, &workspace::root(global)?, pipelines);
     InspectedWorkspace::read(&workspace, pipelines, &options)
+}
+
+fn to_metrics(rated: &RatedCatalog, selected: &[Pipeline]) -> Metrics {
+    let selected: BTreeSet<&String> = selected.iter().map(|it| &it.slug).collect();
+    let mut metrics = Metrics::default();
+
+    for row in rated.rows() {
+        if row.dataset.scenarios().any(|slug| selected.contains(slug)) {
+            row.add_metrics(&|_, _, _| true, &mut metrics);
+        }
+    }
+    metrics
 }
 
 /// The health of each output, by the slug of its scenario and the name of its sink.

@@ -101,6 +101,16 @@ fn a_failed_day_is_the_root_cause_downstream_until_it_is_backfilled() {
     assert_eq!(all[3]["root_cause"], "out/load");
     assert_eq!(health(&space, &["report"]), all[3..]);
 
+    let metrics = space
+        .runi(&["ls", "--format", "prometheus"])
+        .exits(0)
+        .stdout;
+    assert_eq!(
+        metrics.matches("root_cause=\"out/load\"").count(),
+        3,
+        "{metrics}"
+    );
+
     space.runi(&["dashboard", "--out", "site"]).exits(0);
     let index = space.text("site/index.html");
     assert!(
@@ -152,6 +162,31 @@ fn an_unusual_row_count_is_a_warning() {
         health(&space, &["load"]),
         [json!({"status": "warning", "reason": reason, "root_cause": null})]
     );
+}
+
+#[test]
+fn a_deleted_table_lacks_its_days_until_a_backfill_or_a_full_refresh() {
+    let space = chain();
+    write_day(&space, 1, 1, 1);
+    assert!(run_days(&space, "load+", 2, 0));
+
+    std::fs::remove_dir_all(space.path("out/daily")).unwrap();
+    assert_eq!(statuses(&health(&space, &[]))[2..], ["missing", "upstream"]);
+    assert!(run_days(&space, "daily", 0, 0));
+    let reason = format!("it lacks 2 days: {} to {}", day(2), day(1));
+    assert_eq!(health(&space, &["daily"])[0]["reason"], reason);
+
+    space
+        .runi(&[
+            "run",
+            "daily",
+            "--full-refresh",
+            "--yes",
+            "--start",
+            &day(1),
+        ])
+        .exits(0);
+    assert_eq!(statuses(&health(&space, &["daily"])), ["good"]);
 }
 
 #[test]

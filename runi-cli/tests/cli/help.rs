@@ -343,13 +343,18 @@ fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsSt
     {
         runi(&["build"]);
     }
-    if example == "runi artifact verify out/orders.parquet" || example.contains(" --row ") {
+    let needs_signed_output = example == "runi artifact verify out/orders.parquet";
+    if needs_signed_output || example.contains(" --row ") {
         // The uncommitted change excludes too many rows.
         git(
             space.root(),
             &["checkout", "-q", "v1.2.0", "--", "contracts"],
         );
-        runi(&["run", "--sign"]);
+        runi(if needs_signed_output {
+            &["run", "--sign"]
+        } else {
+            &["run"]
+        });
     }
     if example.contains(" registry") {
         runi(&["publish", "--to", "registry"]);

@@ -107,7 +107,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("runi-telemetry", &["runi-model", "runi-http"]),
     ("runi-docs", &["runi-model"]),
     ("runi-api", &["runi-http"]),
-    ("runi-catalog", &["runi-model", "runi-lang", "runi-api"]),
+    (
+        "runi-catalog",
+        &["runi-model", "runi-lang", "runi-api", "runi-telemetry"],
+    ),
     (
         "runi-cluster",
         &[

@@ -94,6 +94,10 @@ fn a_trace_shows_no_sensitive_value() {
         .exits(1)
         .stdout_has(&["no row has this key"]);
     space
+        .runi(&["lineage", "clean", "--row", "email=ann@example.com"])
+        .exits(1)
+        .stderr_has(&["`email` is sensitive"]);
+    space
         .runi(&["lineage", "nmed", "--row", "order_id=1"])
         .exits(1)
         .stderr_has(&["did you mean `named`"]);
@@ -138,6 +142,12 @@ fn the_same_rows_from_another_run_are_no_new_batch() {
     space.runi(&["run"]).exits(0);
     space.runi(&["run", "--force"]).exits(0);
     assert_eq!(space.text("out/count.csv"), "n\n2\n");
+
+    for (from, to) in [("true", "false"), ("false", "true")] {
+        space.replace("Runi.toml", from, to);
+        space.runi(&["run"]).exits(0);
+        assert_eq!(space.text("out/count.csv"), "n\n2\n");
+    }
 
     space.write("data/c.csv", "id,email,amount\n5,ed@example.com,1\n");
     space.runi(&["run"]).exits(0);

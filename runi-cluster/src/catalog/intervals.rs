@@ -53,10 +53,16 @@ impl IntervalRecord {
             .loaded_intervals
             .iter()
             .filter_map(IntervalRange::from_api);
-        let own = summary.interval.parse::<Interval>().ok().map(Into::into);
-        let loaded = reported.chain(own).collect();
+        let own = summary.interval.parse::<Interval>().ok();
+        let loaded = reported.chain(own.map(Into::into)).collect();
         let stale = run.stale_intervals.iter().filter_map(|it| it.parse().ok());
         let stale: Vec<Interval> = stale.collect();
+
+        // Its readers only learn of a reload when they run.
+        let ended = summary.time.and_then(|time| time.try_into().ok());
+        if let Some((own, ended)) = own.zip(ended).filter(|_| !summary.rows_written.is_empty()) {
+            self.ledger.add_write(own, ended);
+        }
 
         // Another run may have committed after this one looked, and have reported first.
         let started = run.started.and_then(|time| SystemTime::try_from(time).ok());

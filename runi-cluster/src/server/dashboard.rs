@@ -171,7 +171,7 @@ async fn submit(
         Code::InvalidArgument | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    html(status, action_failed(error.message(), &form.back))
+    html(status, action_failed(error.message(), &form))
 }
 
 /// Returns the runs that the action has started.

@@ -911,6 +911,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         notices: Vec::new(),
         skipped_rules: BTreeMap::new(),
         is_first_load: false,
+        is_full_refresh: options.resolution == Resolution::FullRefresh,
         artifact: options.artifact.clone(),
         promoted: None,
         replayed: options.replayed.clone(),

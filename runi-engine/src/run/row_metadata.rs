@@ -2,7 +2,8 @@
 
 use super::context::RunContext;
 use crate::error::EngineError;
-use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+use arrow::array::{ArrayRef, Int64Array};
+use arrow::datatypes::Schema;
 use datafusion::common::ScalarValue;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::rows::RowBatch;
@@ -79,8 +80,8 @@ impl RowMetadata {
 
 /// The indexes of the columns that make up a row. Metadata columns differ in every run, so they must
 /// not count when rows are compared.
-pub(super) fn data_columns(batch: &RecordBatch) -> Vec<usize> {
-    let fields = batch.schema_ref().fields().iter().enumerate();
+pub(super) fn data_columns(schema: &Schema) -> Vec<usize> {
+    let fields = schema.fields().iter().enumerate();
     let data = fields.filter(|(_, field)| !MetadataColumn::is_reserved(field.name()));
     data.map(|(index, _)| index).collect()
 }

@@ -12,6 +12,7 @@ use super::execution::TreeInput;
 use super::row_metadata::data_columns;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
+use arrow::datatypes::Schema;
 use arrow::row::{RowConverter, SortField};
 use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, UnorderedRows};
@@ -88,9 +89,12 @@ fn wrap_snapshot(
     if !is_snapshot || is_encrypted {
         return output;
     }
+
+    let data = data_columns(&spec.schema).into_iter();
+    let data: Vec<_> = data.map(|index| spec.schema.field(index).clone()).collect();
     Box::new(HashingWriter {
         output,
-        columns: Fingerprint::of([spec.schema.to_string()]),
+        columns: Fingerprint::of([Schema::new(data).to_string()]),
         is_order_arbitrary,
         hashes: RunningHashes::EMPTY,
     })
@@ -152,7 +156,7 @@ fn multiply(left: u64, right: u64) -> u64 {
 ///
 /// The hash function may change with the toolchain. Loads are then only compared by their bytes.
 fn hash_rows(batch: &RecordBatch) -> Option<RowHashes> {
-    let data = batch.project(&data_columns(batch)).ok()?;
+    let data = batch.project(&data_columns(batch.schema_ref())).ok()?;
     let columns = data.columns();
     let fields = columns
         .iter()

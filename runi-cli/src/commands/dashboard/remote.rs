@@ -27,7 +27,7 @@ pub(super) fn submit(cluster: &ClusterSession, form: &ActionForm) -> Response<St
                 Exit::Problems | Exit::Usage => StatusCode::BAD_REQUEST,
                 _ => StatusCode::BAD_GATEWAY,
             };
-            html(status, action_failed(&describe(error), &form.back))
+            html(status, action_failed(&describe(error), form))
         }
     }
 }

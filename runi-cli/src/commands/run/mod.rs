@@ -570,7 +570,7 @@ fn add_intervals(report: &mut Value, pipelines: &[Pipeline], options: &RunOption
         Ok(stale) => report["stale_intervals"] = json!(stale),
         Err(error) => shell.warn(&format!("cannot tell which intervals are stale: {error}")),
     }
-    report["loaded_intervals"] = json!(loaded_intervals(pipeline, options));
+    report["loaded_intervals"] = json!(loaded_intervals(pipeline, options).unwrap_or_default());
 }
 
 fn to_json(summary: &RunnerSummary, args: &RunArgs) -> Value {

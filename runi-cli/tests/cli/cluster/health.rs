@@ -112,6 +112,15 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
         0.0
     );
 
+    // A correction makes the readers of that day stale.
+    write_day(&space, 1, 2, 1);
+    let range = ["--start", &failed, "--end", &failed, "--wait"];
+    cluster.text(root, &[&["runs", "trigger", "load"], &range[..]].concat());
+    let reason = format!("the inputs of {failed} have changed");
+    assert_eq!(statuses(&cluster, root)["out/clean"]["reason"], reason);
+    cluster.text(root, &[&["runs", "trigger", "clean+"], &range[..]].concat());
+    assert_eq!(statuses(&cluster, root)["out/report.csv"]["health"], "good");
+
     assert_eq!(
         cluster.submit("bob", &format!("action=pause&{scenario}")).0,
         303

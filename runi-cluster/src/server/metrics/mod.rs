@@ -5,7 +5,6 @@
 //! survive restarts and elections. Only the leader has the live counters of batch runs, and the time
 //! of the last GitOps poll.
 
-mod datasets;
 mod gitops;
 
 use super::cluster::Cluster;
@@ -14,6 +13,7 @@ use crate::auth::herds::declared_herds;
 use crate::catalog::budgets::budgets;
 use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
 use crate::scheduling::schedules;
+use crate::scheduling::status::rate;
 use crate::scheduling::streams::StreamService;
 use crate::scheduling::usage::{TOTALS, deployed_scenarios};
 use crate::store::BarnError;
@@ -280,7 +280,12 @@ fn add_herd_metrics(
         }
     }
 
-    datasets::add_metrics(cluster, &access.memoized(), metrics)?;
+    let allows = access.memoized();
+    for rated in rate(&cluster.barn, &cluster.catalogs.latest())? {
+        rated
+            .rows()
+            .for_each(|row| row.add_metrics(&allows, metrics));
+    }
     gitops::add_metrics(cluster, caller, &scenarios, metrics)?;
 
     let names = scenarios.iter().map(|scenario| scenario.herd.as_str());

@@ -227,7 +227,7 @@ impl TombstoneWriter {
         batch: &RecordBatch,
         changes: &[RowChange],
     ) -> Result<(), StorageError> {
-        let columns = data_columns(batch);
+        let columns = data_columns(batch.schema_ref());
         let hashes = hash_columns(batch, &columns, None).map_err(StorageError::context(CONTEXT))?;
         self.row_hash_sum = hashes
             .into_iter()
