@@ -6,7 +6,6 @@ use crate::catalog::{CatalogTable, ReplCatalog};
 use crate::error::ReplError;
 use crate::rows::PreviewRows;
 use crate::session::{ReplOutput, ReplSession};
-use runi_model::contract::Sensitivity;
 use runi_model::diagnostics::nearest;
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{MetadataColumn, Pipeline, RowRoute, SinkNode};
@@ -155,16 +154,13 @@ fn check_columns(sink: &SinkNode, key: &[(String, String)]) -> Result<(), ReplEr
 /// Fails if `key` is compared with masked values, so that finding no row proves nothing.
 fn check_clear_values(sink: &SinkNode, key: &RowKey) -> Result<(), ReplError> {
     let is_masked = |name: &str| {
-        let contract = sink.contract.as_ref().map(|binding| &binding.contract);
-        let field = contract.and_then(|contract| contract.field(name));
         let mut columns = sink.columns.iter();
-        field.is_some_and(|it| it.sensitivity != Sensitivity::default())
-            || columns.any(|it| it.name == name && it.mask.is_some())
+        columns.any(|it| it.name == name && it.mask.is_some())
     };
 
     match key.iter().find(|(name, _)| is_masked(name)) {
         Some((name, _)) => Err(ReplError::new(format!(
-            "`{name}` is sensitive, so a row cannot be found by its clear value"
+            "`{name}` is masked, so a row cannot be found by its clear value"
         ))
         .help("use another key, or `runi privacy erase` without `--yes` to find a person's rows")),
         None => Ok(()),

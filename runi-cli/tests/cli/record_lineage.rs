@@ -94,13 +94,25 @@ fn a_trace_shows_no_sensitive_value() {
         .exits(1)
         .stdout_has(&["no row has this key"]);
     space
-        .runi(&["lineage", "clean", "--row", "email=ann@example.com"])
-        .exits(1)
-        .stderr_has(&["`email` is sensitive"]);
-    space
         .runi(&["lineage", "nmed", "--row", "order_id=1"])
         .exits(1)
         .stderr_has(&["did you mean `named`"]);
+}
+
+#[test]
+fn a_masked_key_is_not_reported_as_absent() {
+    let space = shop();
+    space.replace(
+        "contracts/order.contract",
+        "@access(support)",
+        "@mask(redact)",
+    );
+    space.runi(&["run", "clean"]).exits(0);
+
+    space
+        .runi(&["lineage", "clean", "--row", "email=ann@example.com"])
+        .exits(1)
+        .stderr_has(&["`email` is masked"]);
 }
 
 #[test]
