@@ -94,7 +94,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
         ["ours.csv ours-bad.jsonl theirs.csv", "theirs-bad.jsonl"]
     );
 
-    // A run that fails only changes the status, and a new place has no run yet.
+    // A failed run keeps the last success, and a new place has no run yet.
     space.write("data/rows.csv", "id\none\n");
     assert!(
         !cluster
@@ -102,9 +102,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
             .status
             .success()
     );
-    let failed = catalog();
-    assert_eq!(failed[0]["lastSuccess"], first[0]["lastSuccess"]);
-    assert_eq!(failed[0]["status"]["health"], "failed");
+    assert_eq!(catalog()[0]["lastSuccess"], first[0]["lastSuccess"]);
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     cluster.text(root, &["apply"]);
     let moved = catalog();

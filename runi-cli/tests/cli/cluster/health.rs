@@ -5,6 +5,7 @@ use super::runs::endless;
 use super::tokens::two_herds;
 use super::usage::sum;
 use crate::health::{chain, day, eventually, write_day};
+use crate::support::Space;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -112,14 +113,7 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
         0.0
     );
 
-    // A correction makes the readers of that day stale.
-    write_day(&space, 1, 2, 1);
-    let range = ["--start", &failed, "--end", &failed, "--wait"];
-    cluster.text(root, &[&["runs", "trigger", "load"], &range[..]].concat());
-    let reason = format!("the inputs of {failed} have changed");
-    assert_eq!(statuses(&cluster, root)["out/clean"]["reason"], reason);
-    cluster.text(root, &[&["runs", "trigger", "clean+"], &range[..]].concat());
-    assert_eq!(statuses(&cluster, root)["out/report.csv"]["health"], "good");
+    check_correction(&cluster, &space, &failed);
 
     assert_eq!(
         cluster.submit("bob", &format!("action=pause&{scenario}")).0,
@@ -135,6 +129,18 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
             "{audit}"
         );
     }
+}
+
+/// A corrected `day` makes its readers stale until they have run.
+fn check_correction(cluster: &Cluster, space: &Space, day: &str) {
+    let root = space.root();
+    write_day(space, 1, 2, 1);
+    let range = ["--start", day, "--end", day, "--wait"];
+    cluster.text(root, &[&["runs", "trigger", "load"], &range[..]].concat());
+    let reason = format!("the inputs of {day} have changed");
+    assert_eq!(statuses(cluster, root)["out/clean"]["reason"], reason);
+    cluster.text(root, &[&["runs", "trigger", "clean+"], &range[..]].concat());
+    assert_eq!(statuses(cluster, root)["out/report.csv"]["health"], "good");
 }
 
 fn check_who_may_submit(cluster: &Cluster, form: &str) {
