@@ -15,6 +15,22 @@ const POSTGRES_TYPE: &str = "POSTGRESQL:type";
 /// The column of [`dimension_probe`].
 const FLATTENED: &str = "runi_flattened";
 
+/// Copies the PostgreSQL types of the `reported` columns, which [`dimension_probe`] needs, to their
+/// `converted` ones.
+pub(super) fn with_postgres_types(converted: &Schema, reported: &Schema) -> Schema {
+    let mut fields = Vec::new();
+    for (field, original) in converted.fields().iter().zip(reported.fields()) {
+        let mut field = Field::clone(field);
+        if let Some(ty) = original.metadata().get(POSTGRES_TYPE) {
+            field
+                .metadata_mut()
+                .insert(POSTGRES_TYPE.to_owned(), ty.clone());
+        }
+        fields.push(field);
+    }
+    Schema::new(fields)
+}
+
 /// A select item that names the first of `columns` with a multidimensional array in each row.
 /// PostgreSQL's driver would return such an array as a flat list. `None` if no column can have one.
 pub(super) fn dimension_probe<'f>(columns: impl Iterator<Item = &'f Field>) -> Option<String> {

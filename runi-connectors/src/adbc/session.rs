@@ -1,5 +1,6 @@
 //! Logs in to a database of unknown kind, and finds out how it quotes names.
 
+use super::anomalies::with_postgres_types;
 use super::{AdbcConnection, AdbcError, DriverHost, DriverOptions};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -79,8 +80,10 @@ impl AdbcSession {
                 }
                 Ok(schema) if schema.fields().is_empty() => {}
                 schema => {
-                    let empty = with_uuid_strings(RecordBatch::new_empty(schema?));
-                    return Ok(Some(empty.map_err(io::Error::other)?.schema()));
+                    let reported = schema?;
+                    let empty = with_uuid_strings(RecordBatch::new_empty(reported.clone()));
+                    let converted = empty.map_err(io::Error::other)?.schema();
+                    return Ok(Some(with_postgres_types(&converted, &reported).into()));
                 }
             }
         }

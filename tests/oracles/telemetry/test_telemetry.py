@@ -582,9 +582,9 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
     unknown = [
         name
         for name in re.findall(r"\bruni_\w+", (MONITORING / "alerts.yml").read_text())
-        if f"# TYPE {name} " not in metrics
+        if f"# TYPE {name} " not in metrics and name != "runi_url"
     ]
-    # This cluster has neither intervals nor a branch.
+    # This cluster has neither intervals nor a branch. `runi_url` is an external label.
     assert set(unknown) == {"runi_dataset_missing_intervals", "runi_gitops_state"}
 
 
