@@ -1,8 +1,8 @@
 """Compares reads of other systems' tables with their Python clients: a full and a selective scan of a Delta table with `deltalake`, and a
 PostgreSQL table through its ADBC driver.
 
-Each tool starts a new process, and writes the rows to an LZ4-compressed Arrow file. In `validated` and `adbc`, Runi also checks value rules. The Python times leave out the start of the interpreter
-and its imports. It uses the empty database at `--url`, whose password is in `PGPASSWORD`, or else starts a server with Debian's `pg_virtualenv`.
+Each tool starts a new process, and writes the rows to an LZ4-compressed Arrow file. In `validated` and `adbc`, Runi also checks value rules. Runi's time is that of its whole process. Python has two: the whole process,
+and the part after the start of the interpreter and its imports. It uses the empty database at `--url`, whose password is in `PGPASSWORD`, or else starts a server with Debian's `pg_virtualenv`.
 """
 
 import argparse
@@ -126,19 +126,21 @@ def main():
 
     env = os.environ | {"ADBC_DRIVER_PATH": adbc_driver_postgresql.__path__[0]}
     for scenario, batches in PEERS.items():
-        own, peer = [], []
+        own, peer, peer_process = [], [], []
         for _ in range(args.rounds):
             start = time.perf_counter()
             subprocess.run([args.runi, "--quiet", "run", scenario, "--force"], cwd=args.work, env=env, check=True)
             own.append(time.perf_counter() - start)
 
             script = PEER.format(batches=batches.format(limit=limit, url=url))
+            start = time.perf_counter()
             peer.append(float(subprocess.check_output([sys.executable, "-c", script], cwd=args.work)))
+            peer_process.append(time.perf_counter() - start)
 
         if summary(args.work / f"out/{scenario}.arrow") != summary(args.work / "peer.arrow"):
             sys.exit(f"{scenario}: the rows differ")
-        own, peer = statistics.median(own), statistics.median(peer)
-        print(f"{scenario:10} runi {own:.3f} s, Python {peer:.3f} s, ratio {own / peer:.2f}")
+        own, peer, peer_process = map(statistics.median, (own, peer, peer_process))
+        print(f"{scenario:10} runi {own:.3f} s, Python {peer_process:.3f} s (ratio {own / peer_process:.2f}), after its imports {peer:.3f} s (ratio {own / peer:.2f})")
 
 
 if __name__ == "__main__":
