@@ -16,7 +16,7 @@ use crate::common::versions::versions_query;
 use runi_io::StorageError;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_io::rows::DELETED;
-use runi_model::ir::{VALID_FROM, WriteMode};
+use runi_model::ir::{MetadataColumn, VALID_FROM, WriteMode};
 use runi_model::record::RowChanges;
 use runi_model::sql::quote_name;
 use std::collections::BTreeMap;
@@ -455,12 +455,23 @@ impl PgChanges<'_> {
             .map(|column| format!("{} = {}", quote_name(&column.name), column.value("s")))
             .collect();
 
+        // The metadata of an earlier run would not describe the new values.
+        let outdated = self
+            .unwritten_values()
+            .filter(|column| !column.is_required && !column.has_default)
+            .filter(|column| MetadataColumn::is_reserved(&column.name))
+            .map(|column| format!("{} = null", quote_name(&column.name)));
+
         let mut actions = vec![format!("when matched and {deleted}{not_newer} then delete")];
         if !sets.is_empty() {
             actions.push(format!(
                 "when matched{not_newer} and ({}) then update set {}",
                 differs.join(" or "),
-                join(sets.into_iter().chain(self.tag_assignment()))
+                join(
+                    sets.into_iter()
+                        .chain(outdated)
+                        .chain(self.tag_assignment())
+                )
             ));
         }
         actions.push(format!(

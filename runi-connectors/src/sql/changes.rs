@@ -1,12 +1,12 @@
 //! Applies staged rows to their table, through a temporary table with the rows' own types.
 
 use super::session::{
-    ColumnDomain, RelationColumn, SqlRelation, SqlSession, StagedColumn, StagedRows, column_name,
-    has_row, list, rejected,
+    ColumnDomain, RelationColumn, RowUpdate, SqlRelation, SqlSession, StagedColumn, StagedRows,
+    column_name, has_row, list, rejected,
 };
 use crate::common::table_load::{LoadTag, Upsert, UpsertStrategy, WriteEffect, clear_columns};
 use runi_io::dataset::LOAD_COLUMN;
-use runi_model::ir::WriteMode;
+use runi_model::ir::{MetadataColumn, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -512,18 +512,31 @@ impl SqlChanges {
         others.retain(|name| !key.contains(name));
         if !others.is_empty() {
             let condition = format!("{is_replaced} and {is_kept}");
-            let update = |tag: Option<LoadTag>, condition: &str| {
-                session.update_matching(table, &others, tag, condition)
+            // The metadata of an earlier run would not describe the new values.
+            let mut outdated = self.unwritten_values(target);
+            outdated.retain(|name| MetadataColumn::is_reserved(name));
+
+            let changed = RowUpdate {
+                copied: &others,
+                cleared: &outdated,
+                tag,
+            };
+            let unchanged = RowUpdate {
+                cleared: &[],
+                tag: tag.filter(|_| !session.skips_unchanged_rows()),
+                ..changed
             };
 
-            if tag.is_some() && session.skips_unchanged_rows() {
+            if unchanged == changed {
+                statements.push(session.update_matching(table, &changed, &condition));
+            } else {
                 // A new tag would be a change. Values that compare as equal are still written,
                 // because the comparison may have rounded them.
                 let is_same = has_same_values(session, target, &others);
-                statements.push(update(None, &format!("{condition} and {is_same}")));
-                statements.push(update(tag, &format!("{condition} and not {is_same}")));
-            } else {
-                statements.push(update(tag, &condition));
+                for (update, filter) in [(unchanged, "and"), (changed, "and not")] {
+                    let condition = format!("{condition} {filter} {is_same}");
+                    statements.push(session.update_matching(table, &update, &condition));
+                }
             }
         }
         statements.push(insert_new);

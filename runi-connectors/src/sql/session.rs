@@ -247,16 +247,10 @@ pub(super) trait SqlSession: Debug + Send {
     }
 
     /// Updates columns from the matching row in [`ROWS`]. `tag` is the value for [`LOAD_COLUMN`].
-    fn update_matching(
-        &self,
-        table: &str,
-        columns: &[String],
-        tag: Option<LoadTag>,
-        condition: &str,
-    ) -> String {
+    fn update_matching(&self, table: &str, update: &RowUpdate<'_>, condition: &str) -> String {
         format!(
             "update {table} as t set {} from {} s where {condition}",
-            assignments("", columns, tag),
+            assignments("", update),
             self.rows()
         )
     }
@@ -442,12 +436,29 @@ pub(super) fn column_name(name: &str) -> String {
 }
 
 /// The `set` clause that copies `columns` from `s`, and stores `tag`. Each name gets the `prefix`.
-pub(super) fn assignments(prefix: &str, columns: &[String], tag: Option<LoadTag>) -> String {
-    let values = list(columns, |name| format!("{prefix}{name} = s.{name}"));
-    match tag {
-        Some(tag) => format!("{values}, {prefix}{LOAD_COLUMN} = {tag}"),
-        None => values,
-    }
+pub(super) fn assignments(prefix: &str, update: &RowUpdate<'_>) -> String {
+    let mut parts = vec![list(update.copied, |name| {
+        format!("{prefix}{name} = s.{name}")
+    })];
+    let cleared = update.cleared.iter();
+    parts.extend(cleared.map(|name| format!("{prefix}{} = null", column_name(name))));
+    parts.extend(
+        update
+            .tag
+            .map(|tag| format!("{prefix}{LOAD_COLUMN} = {tag}")),
+    );
+    parts.join(", ")
+}
+
+/// How a staged row changes the stored row with its key.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct RowUpdate<'a> {
+    /// The columns that get the staged values. There is at least one.
+    pub(super) copied: &'a [String],
+    /// The columns that become null.
+    pub(super) cleared: &'a [&'a str],
+    /// The new value of [`LOAD_COLUMN`], if it changes.
+    pub(super) tag: Option<LoadTag>,
 }
 
 /// Applies `part` to each quoted name, and joins the results with commas.

@@ -4,12 +4,11 @@
 //! not opened.
 
 use super::session::{
-    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, assignments, create_rows, has_row, list, number,
-    query_references, query_strings, rejected,
+    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, RowUpdate, SessionAccess,
+    SqlRelation, SqlSession, StagedColumn, StagedRows, assignments, create_rows, has_row, list,
+    number, query_references, query_strings, rejected,
 };
 use super::values::{self, BoundValue};
-use crate::common::table_load::LoadTag;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
@@ -393,16 +392,10 @@ impl SqlSession for SqliteSession {
         format!("delete from {table} where ({indexed}) in {found} and ({exact}) in {found}")
     }
 
-    fn update_matching(
-        &self,
-        table: &str,
-        columns: &[String],
-        tag: Option<LoadTag>,
-        condition: &str,
-    ) -> String {
+    fn update_matching(&self, table: &str, update: &RowUpdate<'_>, condition: &str) -> String {
         format!(
             "update or abort {table} as t set {} from {ROWS} s where {condition}",
-            assignments("", columns, tag)
+            assignments("", update)
         )
     }
 

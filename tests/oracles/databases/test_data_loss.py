@@ -952,3 +952,38 @@ def test_a_merge_moves_a_unique_value_to_a_new_row(pg_workspace):
     pg_workspace.write("in.csv", "id,v\n2,a\n1,b\n")
     pg_workspace.run("run")
     assert sql("select id, v from dst order by id").split() == ["1|b", "2|a"]
+
+
+def upsert_without_lineage(workspace, target):
+    """Loads the IDs 1 and 2 with record-level lineage, and then changes the first without it."""
+    define(
+        workspace,
+        '@source(type=csv, path="in.csv", contract=Item) as items',
+        f"@sink({target}, contract=Item, mode=merge)",
+        fields="id int64 @required\n  amount int64\n  @key(id)",
+    )
+    settings = workspace.read("Runi.toml")
+    for records, rows in [("true", "1,1\n2,1\n"), ("false", "1,2\n2,1\n")]:
+        workspace.write("Runi.toml", f"{settings}\n[lineage]\nrecords = {records}\n")
+        workspace.write("in.csv", f"id,amount\n{rows}")
+        workspace.run("run")
+
+
+WITH_LINEAGE = "select id from dst where _runi_run is not null or _runi_source_row > 0"
+
+
+def test_a_postgres_upsert_clears_outdated_lineage(pg_workspace):
+    upsert_without_lineage(pg_workspace, TARGET)
+    assert sql(WITH_LINEAGE) == "2"
+
+
+def test_a_mysql_upsert_clears_outdated_lineage(workspace, mysql):
+    upsert_without_lineage(workspace, "type=mysql, connection=shop, table=dst")
+    assert query(mysql, WITH_LINEAGE) == "2"
+
+
+def test_a_sqlite_upsert_clears_outdated_lineage(workspace):
+    workspace.write("Runi.toml", '[workspace]\nname = "tests"\n')
+    upsert_without_lineage(workspace, 'type=sqlite, path="shop.db", table=dst')
+    with contextlib.closing(sqlite3.connect(workspace.root / "shop.db")) as database:
+        assert database.execute(WITH_LINEAGE).fetchall() == [(2,)]

@@ -4,12 +4,11 @@ mod connection;
 mod json;
 
 use super::session::{
-    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, SessionAccess, SqlRelation,
-    SqlSession, StagedColumn, StagedRows, assignments, create_rows, number, query_references,
-    query_strings, sum_of_hashes,
+    ColumnDomain, ROWS, ReferencingTable, RelationColumn, RowCallback, RowUpdate, SessionAccess,
+    SqlRelation, SqlSession, StagedColumn, StagedRows, assignments, create_rows, number,
+    query_references, query_strings, sum_of_hashes,
 };
 use super::values::{self, BoundValue};
-use crate::common::table_load::LoadTag;
 use connection::MySqlConnection;
 use runi_io::dataset::LOAD_COLUMN;
 use runi_model::ir::TableName;
@@ -483,16 +482,10 @@ impl SqlSession for MySql {
         )
     }
 
-    fn update_matching(
-        &self,
-        table: &str,
-        columns: &[String],
-        tag: Option<LoadTag>,
-        condition: &str,
-    ) -> String {
+    fn update_matching(&self, table: &str, update: &RowUpdate<'_>, condition: &str) -> String {
         format!(
             "update {table} t join {ROWS} s on {condition} set {}",
-            assignments("t.", columns, tag)
+            assignments("t.", update)
         )
     }
 }
