@@ -34,6 +34,10 @@ pub trait HostedRun: Send + Sync {
     /// The number of source records that this executor has read, for progress reports.
     fn records(&self) -> u64;
 
+    /// The engine's own counters, for [`RunActivity::counters`](crate::RunActivity::counters). They
+    /// are sent with each heartbeat, so they must be small and must not contain row values.
+    fn counters(&self) -> Vec<u8>;
+
     /// Called when the run has ended, to stop the work that its jobs share. It must not block.
     fn cancel(&self);
 }

@@ -399,7 +399,8 @@ pub struct FileRecord {
     pub path: String,
     pub bytes: u64,
     /// `blake3:` and 64 hex digits. An input that was not hashed has `version:` instead: its digest
-    /// then changes with the content, but also when the file is touched or copied.
+    /// then changes with the content, but also when the file is touched or copied. Empty for the
+    /// sum of several files in a [shortened](RunRecord::SHORTENED) record.
     pub digest: String,
     /// The number of rows or records.
     pub rows: u64,

@@ -36,6 +36,8 @@ pub struct RunActivity {
     pub operators: BTreeMap<String, BTreeMap<OperatorPath, OperatorCounters>>,
     /// The source records that each executor has read, including those of repeated tasks.
     pub records: BTreeMap<String, u64>,
+    /// The latest [counters](crate::HostedRun::counters) of each executor.
+    pub counters: BTreeMap<String, Vec<u8>>,
     /// The executors that were lost during the run.
     pub lost_executors: Vec<String>,
     /// How often a job had to start again from its first stage.

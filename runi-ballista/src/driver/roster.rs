@@ -358,6 +358,12 @@ impl Roster {
             }
         }
 
+        for (run, counters) in &heartbeat.counters {
+            if let Some(run) = state.runs.get_mut(run) {
+                run.counters.insert(name.to_owned(), counters.clone());
+            }
+        }
+
         if let Some(member) = state.members.get_mut(name) {
             member.info.cpu_time = Duration::from_micros(heartbeat.cpu_us);
             member.running_tasks.clone_from(&heartbeat.running_tasks);

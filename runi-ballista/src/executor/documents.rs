@@ -124,11 +124,11 @@ impl Documents {
         result.map_err(|failure| failure.seal(&self.key))
     }
 
-    /// The records that each open run has read.
-    pub(super) fn records(&self) -> HashMap<u64, u64> {
+    /// Describes each open run, by its document.
+    pub(super) fn map_runs<T>(&self, describe: impl Fn(&dyn HostedRun) -> T) -> HashMap<u64, T> {
         let runs = lock(&self.runs);
         let open = runs.iter().filter_map(|(id, run)| Some((*id, run.get()?)));
-        open.map(|(id, run)| (id, run.records())).collect()
+        open.map(|(id, run)| (id, describe(run.as_ref()))).collect()
     }
 
     /// Forgets a run or a job, and stops its tasks.

@@ -399,7 +399,8 @@ fn heartbeat(state: &ExecutorState) -> executor_message::Kind {
     executor_message::Kind::Heartbeat(control::Heartbeat {
         running_tasks: lock(&state.running_tasks).clone(),
         cpu_us: micros(cpu_time.unwrap_or_default()),
-        records: state.documents.records(),
+        records: state.documents.map_runs(|run| run.records()),
+        counters: state.documents.map_runs(|run| run.counters()),
     })
 }
 

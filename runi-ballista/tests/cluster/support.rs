@@ -205,6 +205,10 @@ impl HostedRun for Host {
         0
     }
 
+    fn counters(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
     fn cancel(&self) {}
 }
 

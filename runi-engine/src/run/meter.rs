@@ -132,6 +132,10 @@ impl StageMeter {
         self.busy_ns.fetch_add(nanos, Relaxed);
     }
 
+    pub(super) fn busy_ns(&self) -> u64 {
+        self.busy_ns.load(Relaxed)
+    }
+
     pub(super) fn take_busy_ns(&self) -> u64 {
         self.busy_ns.swap(0, Relaxed)
     }

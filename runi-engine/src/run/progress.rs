@@ -1,7 +1,7 @@
 //! The progress of a run. Workers update it, and another thread can display it.
 
 use super::meter::StageMeter;
-use super::receipt::Tally;
+use super::receipt::{LiveCounts, Tally};
 use runi_model::lock;
 use runi_model::record::{RunProgress, StageSpan};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -26,8 +26,10 @@ struct ObservedRun {
     started: Option<Instant>,
     /// The meter of each stage, and that of its source or `select`.
     stages: Vec<(Weak<StageMeter>, Weak<StageMeter>)>,
-    /// The partitions of a `select`, which only return their counts when they end.
+    /// The local tasks, which only return their counts when they end.
     tallies: Vec<Weak<Tally>>,
+    /// The encoded [`LiveCounts`] of each executor.
+    executor_counts: Vec<Vec<u8>>,
 }
 
 impl InputProgress {
@@ -67,7 +69,13 @@ impl InputProgress {
     }
 
     pub(super) fn observe_task(&self, tally: &Arc<Tally>) {
-        lock(&self.observed).tallies.push(Arc::downgrade(tally));
+        let tallies = &mut lock(&self.observed).tallies;
+        tallies.retain(|tally| tally.strong_count() > 0);
+        tallies.push(Arc::downgrade(tally));
+    }
+
+    pub(super) fn set_executor_counts(&self, counts: Vec<Vec<u8>>) {
+        lock(&self.observed).executor_counts = counts;
     }
 
     /// When each stage was active. A stage that has not worked in this process, as on executors,
@@ -94,12 +102,23 @@ impl InputProgress {
         let observed = lock(&self.observed);
         let tallies: Vec<Arc<Tally>> = observed.tallies.iter().filter_map(Weak::upgrade).collect();
 
+        let executors = observed.executor_counts.iter();
+        let executors: Vec<LiveCounts> = executors
+            .filter_map(|counts| serde_json::from_slice(counts).ok())
+            .collect();
+        let on_executors = |measure: &dyn Fn(&LiveCounts) -> u64| {
+            executors.iter().map(measure).fold(0, u64::saturating_add)
+        };
+
+        // The counts of executors are cumulative, so they include the receipts in the meters.
         let meters = observed.stages.iter().filter_map(|(it, _)| it.upgrade());
         let stages = meters.map(|meter| {
             let mut stage = meter.record_with(|counter| {
                 let pending = tallies.iter().map(|tally| tally.pending(&meter, counter));
-                meter.get(counter) + pending.sum::<u64>()
+                let local = meter.get(counter) + pending.sum::<u64>();
+                local.max(on_executors(&|it| it.rows(&meter, counter)))
             });
+            stage.busy_ms = stage.busy_ms.max(on_executors(&|it| it.busy_ms(&meter)));
             stage.rules.retain(|rule| rule.rows > 0);
             stage
         });

@@ -23,7 +23,11 @@ static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
 
 /// What one task has measured, by the index of the stage in the [`Ledger`].
 #[derive(Debug, Default)]
-pub(crate) struct Tally(Mutex<Measurements>);
+pub(crate) struct Tally {
+    measured: Mutex<Measurements>,
+    /// On an executor, the sum over all tasks of the run, including failed and repeated ones.
+    executor_total: Option<Arc<Tally>>,
+}
 
 #[derive(Debug, Default)]
 struct Measurements {
@@ -33,24 +37,36 @@ struct Measurements {
 }
 
 impl Tally {
+    /// A tally that also adds its rows and times to `executor_total`.
+    pub(super) fn adding_to(executor_total: &Arc<Self>) -> Self {
+        Self {
+            executor_total: Some(Arc::clone(executor_total)),
+            ..Self::default()
+        }
+    }
+
+    fn update(&self, change: impl Fn(&mut Measurements)) {
+        change(&mut lock(&self.measured));
+        if let Some(total) = &self.executor_total {
+            change(&mut lock(&total.measured));
+        }
+    }
+
     pub(crate) fn add(&self, stage: &StageMeter, counter: Counter, rows: u64) {
         if rows > 0 {
-            *lock(&self.0)
-                .counts
-                .entry((stage.index(), counter))
-                .or_default() += rows;
+            self.update(|it| *it.counts.entry((stage.index(), counter)).or_default() += rows);
         }
     }
 
     /// The rows that are not in a receipt yet.
     pub(super) fn pending(&self, stage: &StageMeter, counter: Counter) -> u64 {
         let key = (stage.index(), counter);
-        lock(&self.0).counts.get(&key).copied().unwrap_or(0)
+        lock(&self.measured).counts.get(&key).copied().unwrap_or(0)
     }
 
     /// Adds a value of the `@freshness` column, in milliseconds since 1970.
     pub(super) fn add_timestamp(&self, stage: &StageMeter, millis: i64) {
-        let mut measured = lock(&self.0);
+        let mut measured = lock(&self.measured);
         let newest = measured.newest.entry(stage.index()).or_insert(millis);
         *newest = millis.max(*newest);
     }
@@ -59,19 +75,56 @@ impl Tally {
     pub(super) fn add_busy_time(&self, stage: &StageMeter) {
         let nanos = stage.take_busy_ns();
         if nanos > 0 {
-            *lock(&self.0).busy_ns.entry(stage.index()).or_default() += nanos;
+            self.update(|it| *it.busy_ns.entry(stage.index()).or_default() += nanos);
+        }
+    }
+
+    /// The measurements so far, with the time that `stages` have not moved into a receipt yet.
+    pub(super) fn live_counts<'a>(
+        &self,
+        stages: impl Iterator<Item = &'a Arc<StageMeter>>,
+    ) -> LiveCounts {
+        let measured = lock(&self.measured);
+        let mut busy_ns = measured.busy_ns.clone();
+        for stage in stages {
+            *busy_ns.entry(stage.index()).or_default() += stage.busy_ns();
+        }
+
+        LiveCounts {
+            counts: measured.counts.clone().into_iter().collect(),
+            busy_ns,
         }
     }
 
     /// Takes the measurements so far.
     pub(super) fn receipt(&self, split: u64) -> Receipt {
-        let measured = std::mem::take(&mut *lock(&self.0));
+        let measured = std::mem::take(&mut *lock(&self.measured));
         Receipt {
             split,
             counts: measured.counts.into_iter().collect(),
             newest: measured.newest,
             busy_ns: measured.busy_ns,
         }
+    }
+}
+
+/// What an executor has measured so far. Unlike a [`Receipt`], it is only for display.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct LiveCounts {
+    /// Sorted.
+    counts: Vec<((usize, Counter), u64)>,
+    busy_ns: BTreeMap<usize, u64>,
+}
+
+impl LiveCounts {
+    pub(super) fn rows(&self, stage: &StageMeter, counter: Counter) -> u64 {
+        let key = (stage.index(), counter);
+        let found = self.counts.binary_search_by_key(&key, |(key, _)| *key);
+        found.map_or(0, |at| self.counts[at].1)
+    }
+
+    pub(super) fn busy_ms(&self, stage: &StageMeter) -> u64 {
+        self.busy_ns.get(&stage.index()).copied().unwrap_or(0) / 1_000_000
     }
 }
 

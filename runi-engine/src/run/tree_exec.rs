@@ -144,6 +144,7 @@ impl Job {
         let piece = self.take_piece(reader, pass);
         let piece = piece.map_err(|error| self.fail(error)).ok()??;
         let (seq, tally) = (piece.seq(), Arc::<Tally>::default());
+        self.execution.progress.observe_task(&tally);
 
         let result = match pass {
             SourcePass::Rows => self.push_piece(piece, reader, partition, &tally).await,

@@ -1,8 +1,14 @@
-//! Accumulates the micro-batches of a stream into one run record.
+//! Keeps run records small: sums up the micro-batches of a stream, and the files of a large run.
 
 use super::{FileRecord, RunRecord, RunStatus, StageRecord};
+use std::collections::BTreeMap;
 
 impl RunRecord {
+    /// The notice of a record that [`Self::to_bounded_json`] has shortened.
+    pub const SHORTENED: &str = "The full record was too large to store. This one counts the files of \
+                                 each source and sink as one, and omits their digests, column \
+                                 lineage, drift and executors.";
+
     /// Adds the next micro-batch of a stream to this running total.
     ///
     /// The total keeps one file entry per source and sink, so its size stays bounded. A failed
@@ -47,6 +53,50 @@ impl RunRecord {
         );
         add_files(&mut self.inputs, batch.inputs);
         add_files(&mut self.outputs, batch.outputs);
+    }
+
+    /// The record as JSON of at most `max_bytes`. A larger one keeps its row counts and verdicts, and
+    /// gets a notice that it lacks details. `None` if it is still too large.
+    #[must_use]
+    pub fn to_bounded_json(&self, max_bytes: usize) -> Option<String> {
+        let encode = |record: &Self| {
+            let json = serde_json::to_string(record).ok()?;
+            (json.len() <= max_bytes).then_some(json)
+        };
+        encode(self).or_else(|| encode(&self.without_details()))
+    }
+
+    fn without_details(&self) -> Self {
+        let mut record = Self {
+            distribution: None,
+            drift: Vec::new(),
+            input_versions: BTreeMap::new(),
+            skipped_rules: BTreeMap::new(),
+            ..self.clone()
+        };
+
+        for files in [&mut record.inputs, &mut record.outputs] {
+            let all = std::mem::take(files);
+            merge(
+                files,
+                all,
+                |a, b| a.name == b.name,
+                |total, file| {
+                    total.bytes = total.bytes.saturating_add(file.bytes);
+                    total.rows = total.rows.saturating_add(file.rows);
+                    total.digest.clear();
+                },
+            );
+        }
+        for lineage in &mut record.lineage {
+            lineage.columns.clear();
+        }
+        for stage in &mut record.stages {
+            stage.rules.retain(|rule| rule.rows > 0);
+        }
+
+        record.notices.push(Self::SHORTENED.to_owned());
+        record
     }
 }
 

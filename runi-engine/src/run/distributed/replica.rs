@@ -11,7 +11,9 @@ use crate::run::context::RunContext;
 use crate::run::execution::{Execution, ExecutionSettings, OutputSenders, TreeInput};
 use crate::run::keys_first::keys_only;
 use crate::run::query::{QueryPlan, with_batch_size};
+use crate::run::receipt::Tally;
 use crate::run::redact;
+use crate::run::tree::NodeStage;
 use crate::run::{InputProgress, OpenedPipeline, StepSlice, demand, query_session};
 use datafusion::common::DataFusionError;
 use runi_ballista::{HostedJob, HostedRun, RunHost, TaskFailure, TaskPlan, ipc};
@@ -117,6 +119,7 @@ impl Host {
             inputs: inputs.into_iter().map(ReplicaInput::from).collect(),
             placement,
             key_readers: Mutex::default(),
+            total: Arc::default(),
             task_memory: self.task_memory,
         })
     }
@@ -266,6 +269,8 @@ pub(super) struct Replica {
     inputs: Vec<ReplicaInput>,
     /// The readers that only decode the keys of a source, by tree.
     key_readers: Mutex<BTreeMap<usize, Arc<dyn SourceReader>>>,
+    /// The sum over the tasks that process rows, for the driver's progress.
+    pub(super) total: Arc<Tally>,
     task_memory: usize,
 }
 
@@ -365,6 +370,13 @@ impl HostedRun for Replica {
 
     fn records(&self) -> u64 {
         self.execution.progress.records()
+    }
+
+    fn counters(&self) -> Vec<u8> {
+        let trees = self.execution.trees.iter();
+        let stages = trees.flat_map(|tree| tree.stages.values());
+        let counts = self.total.live_counts(stages.flat_map(NodeStage::meters));
+        serde_json::to_vec(&counts).unwrap_or_default()
     }
 
     fn cancel(&self) {

@@ -61,9 +61,12 @@ pub(super) struct Task<'a> {
 
 impl<'a> Task<'a> {
     pub(super) fn new(job: &'a ReplicaJob, partition: usize, rows: &'a mut TaskRows) -> Self {
-        let plans = match &job.work {
-            Work::ProcessRows { parts, .. } | Work::ProcessQuery { parts, .. } => parts.as_slice(),
-            _ => &[],
+        // The other jobs prepare or repeat these, so their rows would count twice.
+        let (plans, tally) = match &job.work {
+            Work::ProcessRows { parts, .. } | Work::ProcessQuery { parts, .. } => {
+                (parts.as_slice(), Tally::adding_to(&job.replica.total))
+            }
+            _ => (&[][..], Tally::default()),
         };
 
         Self {
@@ -73,7 +76,7 @@ impl<'a> Task<'a> {
             partition,
             rows,
             outputs: TaskOutputs::new(&job.replica, plans),
-            tally: Arc::default(),
+            tally: Arc::new(tally),
             examples: Arc::default(),
             reports: Vec::new(),
             duplicates: Vec::new(),

@@ -8,7 +8,8 @@ use super::support::{counts, stage};
 use runi_engine::run::{Bottleneck, InputProgress, serial_stages};
 use runi_model::record::{RunRecord, RunStatus};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 use twins::{FEATURE, Twins, orders, workspace};
 
 const COPY: &str = r#"
@@ -670,4 +671,44 @@ fn serial_stages_include_the_work_of_single_tasks() {
     assert!(reason(COPY, Some("s3://lake/staging"), "orders").contains("local"));
     assert!(reason(&COPY.replace("*.csv", "*.csv.gz"), None, "orders").contains("compressed"));
     assert!(reason(COPY, None, "sink:orders").contains("one file"));
+}
+
+#[test]
+fn stage_counters_move_before_a_job_ends() {
+    // The job would produce billions of rows.
+    let endless = query("select a.id from orders a, orders b, orders c, orders d");
+    let twins = Twins::new("", &endless);
+    let (progress, interrupt) = (Arc::new(InputProgress::default()), Arc::default());
+
+    std::thread::scope(|scope| {
+        let run = scope.spawn(|| twins.run_until_interrupted(&progress, &interrupt));
+        let has_rows = || {
+            let mut stages = progress.snapshot().stages.into_iter();
+            stages.any(|stage| stage.name == "Result" && stage.passed > 0)
+        };
+
+        let start = Instant::now();
+        while !has_rows() && !run.is_finished() && start.elapsed() < Duration::from_secs(120) {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let has_moved = has_rows();
+        interrupt.store(true, Relaxed);
+        assert!(has_moved);
+        assert_eq!(run.join().unwrap().record.status, RunStatus::Interrupted);
+    });
+}
+
+#[test]
+fn an_oversized_record_keeps_its_row_counts() {
+    let twins = Twins::new("", COPY);
+    let mut record = twins.run_locally().record;
+    record.outputs = std::iter::repeat_n(record.outputs, 1000)
+        .flatten()
+        .collect();
+
+    let json = record.to_bounded_json(20_000).unwrap();
+    let stored: RunRecord = serde_json::from_str(&json).unwrap();
+    let totals = |it: &RunRecord| (it.rows_read(), it.rows_quarantined(), it.rows_published());
+    assert_eq!(totals(&stored), totals(&record));
+    assert!(stored.notices.concat().contains("too large"));
 }

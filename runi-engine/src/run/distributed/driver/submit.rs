@@ -84,6 +84,10 @@ impl DistributedRun {
         self.progress
             .advance(records.saturating_sub(reported), (0, 0));
         self.progress.set_tasks(tasks);
+
+        let counts = |it: &RunActivity| it.counters.values().cloned().collect();
+        self.progress
+            .set_executor_counts(self.run.with_activity(counts));
     }
 }
 

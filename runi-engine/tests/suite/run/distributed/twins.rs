@@ -8,6 +8,7 @@ use runi_model::ir::StorageFormat;
 use runi_model::record::{FileRecord, RunRecord, RunStatus, StageKind, StageRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use test_support::Row;
 
 /// About half of a file of orders.
@@ -141,8 +142,18 @@ impl Twins {
     }
 
     pub(super) fn run_on_executors(&self, progress: &Arc<InputProgress>) -> RunOutcome {
+        self.run_until_interrupted(progress, &Arc::default())
+    }
+
+    /// Runs on the executors.
+    pub(super) fn run_until_interrupted(
+        &self,
+        progress: &Arc<InputProgress>,
+        interrupt: &Arc<AtomicBool>,
+    ) -> RunOutcome {
         run_with(&self.distributed, |options| {
             options.progress = Arc::clone(progress);
+            options.interrupt = Arc::clone(interrupt);
             self.executors.attach(options);
         })
     }
