@@ -34,6 +34,7 @@ mod health;
 mod inventory;
 mod job;
 mod leftovers;
+mod log;
 mod memory;
 mod mount_plan;
 mod outcome;

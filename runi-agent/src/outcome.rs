@@ -31,12 +31,12 @@ pub(crate) struct AttemptOutcome {
     pub state: State,
     pub reason: String,
     pub cause: EndCause,
-    /// The parsed run record, even if it is too large to send to the cluster.
+    /// The full run record, even if it is too large to send to the cluster.
     pub reported: Option<RunRecord>,
     pub duration: Duration,
     /// The resource usage of the main slice.
     pub usage: Option<SliceUsage>,
-    /// The run record as JSON. Empty if there is none, or if it is too large.
+    /// See [`RunRecord::to_bounded_json`]. Empty if there is none.
     pub record: String,
     pub examples: Vec<QuarantinedRow>,
     /// The completed intervals that have to be reloaded, oldest first.
@@ -99,9 +99,9 @@ impl AttemptOutcome {
 
         let has_lost_step = state == State::Failed
             && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
-        let record = record
-            .map(Value::to_string)
-            .filter(|record| record.len() <= MAX_RECORD)
+        let record = reported
+            .as_ref()
+            .and_then(|record| record.to_bounded_json(MAX_RECORD))
             .unwrap_or_default();
         Self {
             state,

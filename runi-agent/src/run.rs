@@ -5,6 +5,7 @@ use crate::error::LaunchError;
 use crate::executors::staging_prefix;
 use crate::inventory::{TrackedDataset, keep_recording};
 use crate::job::{self, JOB_REQUEST};
+use crate::log::send_log;
 use crate::mount_plan::{MountPlan, MountPlanner};
 use crate::outcome::{AttemptOutcome, MAX_RECORD};
 use crate::peers::{EXECUTOR_TOKEN, PeerSockets};
@@ -16,34 +17,25 @@ use crate::{progress, usage};
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{
-    AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run,
-    Start, Usage,
+    Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start, Usage,
 };
 use runi_http::RetryPolicy;
 use runi_model::data_directory::{available_to, working_directory};
 use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, StorageFormat};
 use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
-use runi_telemetry::{EnvironmentOutputs, RunTelemetry, ScenarioLabels, WorkSummary};
+use runi_telemetry::{EnvironmentOutputs, WorkSummary};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStderr, ChildStdin, Command};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 
 /// The grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
-/// The log flush interval.
-const LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum size of a log chunk, in bytes.
-const LOG_PART: usize = 64 << 10;
-/// The size of the log buffer, in bytes.
-const MAX_PENDING: usize = 4 << 20;
 const FETCH_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_millis(200));
-const LOG_RETRY: RetryPolicy = RetryPolicy::constant(Duration::from_secs(1));
 const REPORT_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(200)).max_delay(Duration::from_secs(10));
 /// The tolerated lag of this node's clock behind the leader's.
@@ -712,120 +704,6 @@ fn terminate(child: &mut Child) {
 #[cfg(not(unix))]
 fn kill(child: &mut Child) {
     let _ = child.start_kill();
-}
-
-/// What identifies a run in log records.
-fn to_telemetry(run: &Run) -> RunTelemetry {
-    RunTelemetry {
-        id: run.id.parse().unwrap_or_default(),
-        scenario: ScenarioLabels {
-            herd: run.herd.clone(),
-            workspace: run.workspace.clone(),
-            environment: run.environment.clone(),
-            name: run.scenario.clone(),
-        },
-        created: SystemTime::now(),
-        parent: run.traceparent.parse().ok(),
-        decisions: Vec::new(),
-        attempts: Vec::new(),
-        work: WorkSummary::default(),
-    }
-}
-
-/// Log output that has not been sent yet.
-#[derive(Default)]
-struct LogBuffer {
-    text: Vec<u8>,
-    has_ended: bool,
-}
-
-/// Streams the log to the cluster, and returns its last error line. The run continues while the
-/// cluster is unreachable.
-async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> String {
-    let Some(mut stderr) = stderr else {
-        return String::new();
-    };
-
-    let pending = Mutex::new(LogBuffer::default());
-    let lock = || runi_model::lock(&pending);
-    let read = async {
-        let mut part = [0; 8 << 10];
-        while let Ok(length @ 1..) = stderr.read(&mut part).await {
-            let mut pending = lock();
-            // Drop output when the buffer is full.
-            if pending.text.len() < MAX_PENDING {
-                pending
-                    .text
-                    .extend_from_slice(part.get(..length).unwrap_or_default());
-            }
-        }
-        lock().has_ended = true;
-    };
-
-    let send = async {
-        let (mut last_error, mut offset) = (String::new(), 0);
-        let telemetry = to_telemetry(run);
-        loop {
-            if lock().text.len() < LOG_PART {
-                tokio::time::sleep(LOG_INTERVAL).await;
-            }
-            let (text, is_last) = {
-                let mut pending = lock();
-                // Send whole lines, unless one is very long.
-                let lines = pending
-                    .text
-                    .iter()
-                    .take(LOG_PART)
-                    .rposition(|byte| *byte == b'\n')
-                    .map(|at| at + 1);
-                let end = match lines {
-                    Some(end) => end,
-                    None if pending.has_ended || pending.text.len() >= LOG_PART => {
-                        pending.text.len().min(LOG_PART)
-                    }
-                    None => 0,
-                };
-                let part: Vec<u8> = pending.text.drain(..end).collect();
-                (
-                    String::from_utf8_lossy(&part).into_owned(),
-                    pending.has_ended && pending.text.is_empty(),
-                )
-            };
-
-            if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
-                error.clone_into(&mut last_error);
-            }
-
-            // Job logs are not stored, because a warning could identify the data subject.
-            if !text.is_empty() && !run.job().is_some() {
-                agent.options.telemetry.run_printed(&telemetry, &text);
-                let length = text.len() as u64;
-                let request = AppendLogRequest {
-                    attempt: Some(attempt(run)),
-                    offset,
-                    text,
-                };
-                offset += length;
-
-                let mut backoff = LOG_RETRY.backoff();
-                while let Err(error) = agent
-                    .call(async |client| client.append_log(request.clone()).await)
-                    .await
-                {
-                    if !is_transient(&error) {
-                        break;
-                    }
-                    tokio::time::sleep(backoff.next_delay()).await;
-                }
-            }
-
-            if is_last {
-                return last_error;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::join!(read, send).1
 }
 
 /// Makes the sockets of isolated steps reachable from the main slice.

@@ -118,8 +118,7 @@ impl StreamSupervisor {
             };
             let record = runs
                 .last()
-                .and_then(|record| serde_json::to_string(record).ok())
-                .filter(|record| record.len() <= MAX_RECORD);
+                .and_then(|record| record.to_bounded_json(MAX_RECORD));
             self.report.send_replace(Some(ReportProgressRequest {
                 attempt: Some(attempt(run)),
                 backlog: Some(backlog(&stream)),
