@@ -56,4 +56,4 @@ pub use export::ExportHost;
 pub use rows::PreviewRows;
 pub use session::{ReplOutput, ReplReply, ReplSession, ReplyNote};
 pub use tokens::{continues_with, is_complete};
-pub use trace::{TracedRows, trace_rows};
+pub use trace::{RowTrace, TracedRows, trace_rows};

@@ -26,11 +26,23 @@ pub struct TracedRows {
     pub scenario: String,
     /// The names that the key's columns have here.
     pub key: Vec<String>,
+    /// Whether some columns of the original key could not be followed, so that the rows may include
+    /// unrelated ones.
+    pub is_partial_key: bool,
     /// With the metadata columns that the rows have. Sensitive values are masked.
     pub rows: PreviewRows,
     /// The locations of the upstream datasets in which the key cannot be followed, because it is
     /// computed or comes from elsewhere.
     pub untraced: Vec<String>,
+}
+
+/// The result of [`trace_rows`].
+#[derive(Debug, Default)]
+pub struct RowTrace {
+    /// Depth first, starting with the dataset that was asked for.
+    pub steps: Vec<TracedRows>,
+    /// The locations of the upstream datasets that cannot be read, with their errors.
+    pub unreadable: Vec<(String, ReplError)>,
 }
 
 /// A sink of valid rows, and the table that reads its output.
@@ -46,26 +58,35 @@ struct TracedSink<'c> {
 /// dataset yields at most `limit` rows.
 ///
 /// # Errors
-/// If the dataset or a column of the key is unknown, or a dataset cannot be read.
+/// If the dataset or a column of the key is unknown, or that dataset cannot be read.
 pub fn trace_rows(
     catalog: ReplCatalog,
     dataset: &str,
     key: &[(String, String)],
     limit: usize,
-) -> Result<Vec<TracedRows>, ReplError> {
+) -> Result<RowTrace, ReplError> {
     let session = ReplSession::new(catalog, limit, false);
     let sinks = sinks(&session.chain.catalog);
     let start = find(&sinks, dataset)?;
     check_columns(start.sink, key)?;
+    let key_columns = key.len();
     let mut pending = vec![(start, key.to_vec(), 0)];
 
-    let (mut traced, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut trace, mut seen) = (RowTrace::default(), BTreeSet::new());
     while let Some((at, key, depth)) = pending.pop() {
         if !seen.insert((at.table, key.clone())) {
             continue;
         }
 
-        let rows = select(&session, at, &key)?;
+        let rows = match select(&session, at, &key) {
+            Err(error) if depth > 0 => {
+                trace
+                    .unreadable
+                    .push((at.sink.location.path.clone(), error));
+                continue;
+            }
+            rows => rows?,
+        };
         if depth == 0 && rows.table.rows.is_empty() {
             check_clear_values(at.sink, &key)?;
         }
@@ -79,16 +100,17 @@ pub fn trace_rows(
             }
         }
 
-        traced.push(TracedRows {
+        trace.steps.push(TracedRows {
             depth,
             location: at.sink.location.path.clone(),
             scenario: at.pipeline.slug.clone(),
+            is_partial_key: key.len() < key_columns,
             key: key.into_iter().map(|(column, _)| column).collect(),
             rows,
             untraced,
         });
     }
-    Ok(traced)
+    Ok(trace)
 }
 
 fn sinks(catalog: &ReplCatalog) -> Vec<TracedSink<'_>> {

@@ -165,3 +165,31 @@ fn the_same_rows_from_another_run_are_no_new_batch() {
     space.runi(&["run"]).exits(0);
     assert_eq!(space.text("out/count.csv"), "n\n5\n");
 }
+
+#[test]
+fn a_trace_says_when_it_follows_only_a_part_of_the_key() {
+    let space = shop();
+    space.replace(
+        "features/shop.dsl",
+        "order_id, amount from",
+        "order_id, 2 * amount as amount from",
+    );
+    space.runi(&["run"]).exits(0);
+
+    let key = ["--row", "order_id=4", "--row", "amount=14"];
+    let traced = space.runi(&[&["lineage", "named"], &key[..]].concat());
+    traced.exits(0).stdout_has(&["only a part of the key"]);
+}
+
+#[test]
+fn a_missing_upstream_dataset_does_not_hide_the_rest_of_a_trace() {
+    let space = shop();
+    space.runi(&["run"]).exits(0);
+    std::fs::remove_dir_all(space.path("out/clean")).unwrap();
+
+    space
+        .runi(&["lineage", "named", "--row", "order_id=4"])
+        .exits(4)
+        .stdout_has(&["out/named.csv"])
+        .stderr_has(&["`out/clean` is missing from the trace"]);
+}

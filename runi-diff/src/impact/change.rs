@@ -50,7 +50,7 @@ impl ImpactIndex<'_> {
                 let hits = self
                     .writer_hits(name, &change.columns)
                     .into_iter()
-                    .chain(self.source_hits(name, sources, &[]));
+                    .chain(self.source_hits(sources, &[]));
                 sorted(hits.collect())
             }
             // Sinks with this contract now write different values, for example under a new mask.

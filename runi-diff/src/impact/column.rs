@@ -48,13 +48,8 @@ impl ImpactIndex<'_> {
             }
         }
 
-        (exists || !sources.is_empty()).then(|| {
-            self.with_selected_outputs(self.source_hits(
-                owner.unwrap_or_default(),
-                sources,
-                &[column.to_owned()],
-            ))
-        })
+        (exists || !sources.is_empty())
+            .then(|| self.with_selected_outputs(self.source_hits(sources, &[column.to_owned()])))
     }
 
     /// Adds the outputs whose rows may be filtered by the column. These hits have a sink but no

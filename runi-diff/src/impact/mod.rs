@@ -28,7 +28,8 @@ use data_path::DataPath;
 use flow::{ImpactFlow, ViewLineage, flow};
 use runi_model::glob::parents;
 use runi_model::ir::{
-    NodeKind, Pipeline, PipelineNode, QueryNode, RowRoute, RowsNode, SinkNode, SourceOrigin,
+    ContractBinding, NodeKind, Pipeline, PipelineNode, QueryNode, RowRoute, RowsNode, SinkNode,
+    SourceOrigin,
 };
 use runi_model::sql::{Influence, SqlEngine};
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,25 +192,21 @@ impl<'a> ImpactIndex<'a> {
             .flatten()
             .copied();
         self.source_hits(
-            contract,
             own.chain(self.external_readers(contract)).collect(),
             columns,
         )
     }
 
-    /// The locations that use columns of the contract which these sources read.
-    fn source_hits(
-        &self,
-        contract: &str,
-        sources: Vec<PlanPosition>,
-        columns: &[String],
-    ) -> Vec<ImpactHit> {
+    /// The locations that use columns of these sources.
+    fn source_hits(&self, sources: Vec<PlanPosition>, columns: &[String]) -> Vec<ImpactHit> {
         let mut start = ColumnsToTrace::new();
         let mut hits = BTreeSet::new();
         for position in sources {
             let Some((plan, node)) = self.node(position) else {
                 continue;
             };
+            hits.extend(self.reference_hits(plan, node, columns));
+
             let lineage = if columns.is_empty() {
                 hits.insert(self.hit(plan, &node.origin, "", "", 0));
                 whole_columns(node.schema.names())
@@ -224,25 +221,6 @@ impl<'a> ImpactIndex<'a> {
                 .insert(position.1, lineage);
         }
 
-        // Other sources may reference these columns in their contracts.
-        for (_, plan) in self.own_plans() {
-            for (node, source) in plan.pipeline.sources() {
-                for reference in source
-                    .contract
-                    .iter()
-                    .flat_map(|binding| &binding.contract.references)
-                {
-                    if reference.contract == contract
-                        && columns
-                            .iter()
-                            .any(|column| is_column_or_part(column, &reference.target))
-                    {
-                        hits.insert(self.hit(plan, &node.origin, &node.name, &reference.target, 0));
-                    }
-                }
-            }
-        }
-
         let mode = if columns.is_empty() {
             TraceMode::WholeRows
         } else {
@@ -250,6 +228,42 @@ impl<'a> ImpactIndex<'a> {
         };
         self.trace(start, mode, 0, &mut hits);
         sorted(hits)
+    }
+
+    /// The sources, steps and sinks whose contracts have `@references` to these columns of `source`.
+    fn reference_hits(
+        &self,
+        plan: &IndexedPlan<'_>,
+        source: &PipelineNode,
+        columns: &[String],
+    ) -> Vec<ImpactHit> {
+        fn source_contract(node: &PipelineNode) -> Option<&ContractBinding> {
+            match &node.kind {
+                NodeKind::Source(source) => source.contract.as_deref(),
+                _ => None,
+            }
+        }
+        let Some(referenced) = source_contract(source) else {
+            return Vec::new();
+        };
+
+        let nodes = plan.pipeline.nodes.iter().map(|node| {
+            let contract = source_contract(node).or(node.contract.as_deref());
+            (&node.origin, &node.name, contract)
+        });
+        let sinks = plan.pipeline.sinks.iter();
+        let sinks = sinks.map(|sink| (&sink.origin, &sink.name, sink.contract.as_deref()));
+
+        let mut hits = Vec::new();
+        for (origin, name, binding) in nodes.chain(sinks) {
+            for reference in binding.iter().flat_map(|it| &it.contract.references) {
+                let is_target = |column: &String| is_column_or_part(column, &reference.target);
+                if reference.contract == referenced.contract.name && columns.iter().any(is_target) {
+                    hits.push(self.hit(plan, origin, name, &reference.target, 0));
+                }
+            }
+        }
+        hits
     }
 
     /// The locations that use a reusable step (`Name`, `Name@2`) or the columns that it computes.

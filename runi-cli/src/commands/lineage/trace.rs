@@ -29,7 +29,8 @@ pub(super) fn exec(
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], format, shell)?;
     let options = workspace::run_options(global, &workspace, &workspace::root(global)?, &pipelines);
     let catalog = ReplCatalog::of_workspace(&workspace, pipelines, options);
-    let traced = trace_rows(catalog, dataset, &args.row, MAX_ROWS).map_err(to_error)?;
+    let trace = trace_rows(catalog, dataset, &args.row, MAX_ROWS).map_err(to_error)?;
+    let traced = trace.steps;
 
     match format {
         DataFormat::Json => shell.print_json(&traced.iter().map(to_json).collect::<Vec<_>>())?,
@@ -39,13 +40,20 @@ pub(super) fn exec(
         return Ok(Exit::Problems);
     }
 
+    let mut exit = Exit::Ok;
+    for (location, error) in trace.unreadable {
+        let error = to_error(error).hint(format!("`{location}` is missing from the trace"));
+        exit = error.exit;
+        shell.error(&error);
+    }
+
     if !workspace.manifest().record_lineage {
         shell.help(
             "set `records = true` under `[lineage]` in `Runi.toml`, and each row that is written from \
              then on stores its run and its position in the source",
         );
     }
-    Ok(Exit::Ok)
+    Ok(exit)
 }
 
 fn to_error(error: ReplError) -> CommandError {
@@ -62,6 +70,7 @@ fn to_json(step: &TracedRows) -> Value {
         "location": step.location,
         "scenario": step.scenario,
         "key": step.key,
+        "is_partial_key": step.is_partial_key,
         "rows": serde_json::from_str::<Value>(&step.rows.table.to_json()).unwrap_or_default(),
         "has_more": step.rows.has_more,
         "untraced": step.untraced,
@@ -99,12 +108,17 @@ fn to_text(step: &TracedRows) -> String {
     if rows.table.rows.is_empty() {
         lines.push("    no row has this key\n".to_owned());
     }
+    if step.is_partial_key {
+        lines.push(
+            "    only a part of the key exists here, so some rows may be unrelated\n".to_owned(),
+        );
+    }
     if rows.has_more {
         lines.push(format!("    more than {MAX_ROWS} rows have this key\n"));
     }
     if !step.untraced.is_empty() {
         lines.push(format!(
-            "    the key is not a column of {}\n",
+            "    the trace does not continue to {}, because the key is not an unchanged copy from there\n",
             quoted(&step.untraced)
         ));
     }
