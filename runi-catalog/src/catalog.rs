@@ -6,7 +6,7 @@ use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{
-    ContractBinding, DataLocation, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
+    ContractBinding, DataLocation, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
 };
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
@@ -132,28 +132,6 @@ fn dataset_id(workspace: &str, environment: &str, herd: &str, location: &str) ->
             .as_bytes(),
     );
     hash.to_hex().chars().take(16).collect()
-}
-
-/// The names of the sources that feed a sink.
-fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
-    let mut reached = BTreeSet::from([sink.input]);
-    // Nodes are in topological order.
-    for node in pipeline.nodes.iter().rev() {
-        match &node.kind {
-            NodeKind::Rows(rows) if reached.contains(&node.id) => drop(reached.insert(rows.input)),
-            NodeKind::Query(query) if reached.contains(&node.id) => {
-                reached.extend(query.views.iter().map(|(_, view)| view))
-            }
-            _ => {}
-        }
-    }
-    let is_read =
-        |node: &PipelineNode| sink.route == RowRoute::Invalid || reached.contains(&node.id);
-    pipeline
-        .sources()
-        .filter(|(node, _)| is_read(node))
-        .map(|(node, _)| node.name.as_str())
-        .collect()
 }
 
 impl Catalog {
@@ -393,7 +371,8 @@ impl Catalog {
                 .copied()
                 .filter(|other| *other != at)
         };
-        for from in sources_of(pipeline, sink).into_iter().flat_map(datasets) {
+        // A scenario waits for all of its sources, even for one that only serves `@references`.
+        for from in read.keys().copied().flat_map(datasets) {
             self.datasets
                 .get_mut(from)
                 .map(|dataset| dataset.downstream.insert(at));

@@ -121,6 +121,10 @@ pub struct IntervalLedger {
     failures: BTreeMap<Interval, IntervalFailure>,
     /// The intervals whose runs have succeeded. Those that are no longer loaded were deleted.
     completed: Vec<IntervalRange>,
+    /// The intervals that a local command has skipped. In a cluster, these have runs, and are among
+    /// the `failures`.
+    #[serde(skip)]
+    skipped: BTreeSet<Interval>,
     /// When loaded intervals got other rows, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reloads: Vec<(Interval, SystemTime)>,
@@ -131,6 +135,7 @@ impl IntervalLedger {
     pub fn observe(&mut self, loaded: Vec<IntervalRange>, stale: &[Interval]) {
         self.loaded = IntervalRange::merged(loaded);
         self.stale = IntervalRange::merged(stale.iter().copied().map(Into::into));
+        self.skipped.retain(|it| !contains(&self.loaded, *it));
     }
 
     /// As [`Self::observe`], for a state that may be older than the ledger because runs overlapped.
@@ -154,6 +159,7 @@ impl IntervalLedger {
         let is_skipped = run.upstream_failed && !contains(&self.loaded, interval);
         if run.state() == State::Succeeded {
             self.failures.remove(&interval);
+            self.skipped.remove(&interval);
             let completed = self.completed.iter().copied();
             self.completed = IntervalRange::merged(completed.chain([interval.into()]));
         } else if run.state() == State::Failed || is_skipped {
@@ -168,6 +174,11 @@ impl IntervalLedger {
         if self.failures.len() > MAX_FAILURES {
             self.failures.pop_first();
         }
+    }
+
+    /// Records intervals that did not start. [`Self::observe`] drops those that are loaded.
+    pub(crate) fn add_skipped(&mut self, intervals: Vec<Interval>) {
+        self.skipped.extend(intervals);
     }
 
     /// Records that a run has written `interval`, which only matters if it was loaded before.
@@ -210,6 +221,7 @@ impl IntervalLedger {
         self.loaded.retain(|range| Some(range.first.unit) == unit);
         self.stale.retain(|range| Some(range.first.unit) == unit);
         self.failures.retain(|it, _| Some(it.unit) == unit);
+        self.skipped.retain(|it| Some(it.unit) == unit);
         self.completed
             .retain(|range| Some(range.first.unit) == unit);
     }
@@ -223,6 +235,9 @@ impl IntervalLedger {
             } else {
                 IntervalState::Failed
             });
+        }
+        if self.skipped.contains(&interval) {
+            return Some(IntervalState::Skipped);
         }
         if contains(&self.stale, interval) {
             return Some(IntervalState::Stale);
@@ -269,7 +284,8 @@ impl IntervalLedger {
             first: before.last.next(),
             last: after.first.previous(),
         });
-        let failures = self.failures.keys().copied().map(Into::into);
+        let failures = self.failures.keys().chain(&self.skipped);
+        let failures = failures.copied().map(Into::into);
         IntervalRange::merged(gaps.chain(failures).chain(self.deleted()))
     }
 
@@ -309,7 +325,7 @@ impl IntervalLedger {
         let ranges = self.loaded.iter().chain(&self.completed);
         let all = ranges
             .flat_map(|it| [it.first, it.last])
-            .chain(self.failures.keys().copied());
+            .chain(self.failures.keys().chain(&self.skipped).copied());
         Some(IntervalRange {
             first: all.clone().min()?,
             last: all.max()?,

@@ -106,6 +106,14 @@ impl RecentRuns {
         scenario.forget_old_runs();
     }
 
+    /// Adds the intervals of a scenario that did not start because of a failure.
+    pub fn add_skipped(&mut self, slug: String, environment: &str, skipped: Vec<Interval>) {
+        if environment == self.environment {
+            let scenario = self.by_scenario.entry(slug).or_default();
+            scenario.intervals.add_skipped(skipped);
+        }
+    }
+
     /// Adds the alerts that were sent after a run was logged.
     pub fn add_alerts(&mut self, run_id: &str, alerts: Vec<AlertRecord>) {
         let newest = self.by_scenario.values_mut();

@@ -8,7 +8,7 @@ use runi_model::ir::{
     ContractBinding, NodeKind, Pipeline, RowRoute, SinkNode, SourceOrigin, is_interval_template,
 };
 use runi_model::zone::Zone;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,6 +25,9 @@ pub struct CatalogScenario {
     pub keeps_intervals: bool,
     /// Its source text, without the credentials in URLs. Empty until [`Catalog::load_code`].
     pub code: String,
+    /// The digest of the lines that `code` has redacted. It must not be shown, because a secret could
+    /// be guessed from it.
+    pub(crate) redacted_lines: blake3::Hash,
     /// The SQL of the reusable `select` steps that it uses, by `Name@version`.
     pub reused_sql: BTreeMap<String, String>,
     /// The contracts of its sources, steps and sinks, by name.
@@ -61,6 +64,7 @@ impl CatalogScenario {
             is_stream: pipeline.stream.is_some(),
             keeps_intervals: outputs.all(is_shared_table),
             code: String::new(),
+            redacted_lines: blake3::hash(b""),
             reused_sql: reused_sql.collect(),
             contracts: contracts
                 .map(|binding| (binding.contract.name.clone(), Arc::clone(binding)))
@@ -117,6 +121,12 @@ fn without_webhooks(scenario: &SyntaxNode) -> String {
     text
 }
 
+fn digest_of_redacted(original: &str, redacted: &str) -> blake3::Hash {
+    let shown: BTreeSet<&str> = redacted.lines().collect();
+    let hidden = original.trim().lines().filter(|line| !shown.contains(line));
+    blake3::hash(hidden.collect::<Vec<_>>().join("\n").as_bytes())
+}
+
 impl Catalog {
     /// Sets [`CatalogScenario::code`]. `read` returns the text of a feature file.
     ///
@@ -140,6 +150,7 @@ impl Catalog {
             for scenario in scenarios {
                 if let Some((_, node)) = nodes.range(..=scenario.origin.offset).next_back() {
                     scenario.code = without_credentials(without_webhooks(node).trim());
+                    scenario.redacted_lines = digest_of_redacted(&node.to_string(), &scenario.code);
                 }
             }
         }

@@ -64,7 +64,9 @@ impl LiveReporter {
             .name("live".to_owned())
             .spawn(move || {
                 while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    target.publish(&mut lock(&runs));
+                    // Publishing can block, so runs must not wait for it to release the lock.
+                    let snapshots = snapshots(&mut lock(&runs));
+                    target.publish(&snapshots);
                 }
             });
         self.thread = thread.ok().map(|thread| (stop, thread));
@@ -91,13 +93,17 @@ impl Drop for LiveReporter {
     }
 }
 
-impl LiveTarget {
-    fn publish(&self, runs: &mut WatchedRuns) {
-        for (run, progress) in runs.iter_mut() {
-            run.progress = progress.snapshot();
-        }
+fn snapshots(runs: &mut WatchedRuns) -> Vec<ActiveRun> {
+    let snapshot = |(run, progress): &mut (ActiveRun, Arc<InputProgress>)| {
+        run.progress = progress.snapshot();
+        run.clone()
+    };
+    runs.iter_mut().map(snapshot).collect()
+}
 
-        let runs = runs.iter().map(|(run, _)| run);
+impl LiveTarget {
+    fn publish(&self, runs: &[ActiveRun]) {
+        let runs = runs.iter();
         match self {
             Self::Agent => {
                 for json in runs.filter_map(|run| serde_json::to_string(&run.progress).ok()) {

@@ -41,6 +41,7 @@ impl FollowedLog {
         let end = self.log.read_from(self.offset, |entry| match entry {
             LogEntry::Run(record) => self.runs.add(*record),
             LogEntry::Alerts(run, alerts) => self.runs.add_alerts(&run, alerts),
+            LogEntry::Skipped(it) => self.runs.add_skipped(it.slug, &it.environment, it.skipped),
             LogEntry::Unreadable => {}
         })?;
 
@@ -152,12 +153,23 @@ fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions)
                 stored.stale.push(interval)
             }
             (_, Status::Stale(reason)) if is_problem(reason) => {
+                // Only a state can show these changes, even if the run log is on another machine.
+                if interval.is_none() && is_compared_with_state(reason) {
+                    stored.exists = Some(true);
+                }
                 stored.outdated.get_or_insert_with(|| reason.to_string());
             }
             _ => {}
         }
     }
     stored
+}
+
+fn is_compared_with_state(reason: &StaleReason) -> bool {
+    matches!(
+        reason,
+        StaleReason::CodeChanged | StaleReason::InputsChanged(_)
+    )
 }
 
 /// Whether the outputs are known to be out of date, or cannot be checked. The other reasons only

@@ -1,9 +1,10 @@
 //! The run log, a hash chain.
 //!
-//! `.runi/runs/log.jsonl` has one line per run, and another one if alerts were sent. Each line
-//! contains its own hash and the hash of the previous line, so [`RunLog::verify`] detects changed,
-//! removed and reordered lines. Anyone with write access can still rewrite the whole chain. To
-//! detect that, keep a copy of the newest hash elsewhere.
+//! `.runi/runs/log.jsonl` has one line per run, another one if alerts were sent, and one for each
+//! scenario with [skipped intervals](SkippedIntervals). Each line contains its own hash and the
+//! hash of the previous line, so [`RunLog::verify`] detects changed, removed and reordered lines.
+//! Anyone with write access can still rewrite the whole chain. To detect that, keep a copy of the
+//! newest hash elsewhere.
 //!
 //! `.runi/runs/failed` has an empty file for each scenario or interval whose last run has failed, so
 //! that no run needs to read the log.
@@ -12,11 +13,12 @@ use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{StorageError, if_found};
 use chrono::{DateTime, SecondsFormat, Utc};
+use runi_model::interval::Interval;
 use runi_model::record::{AlertRecord, RunRecord, RunStatus};
 use runi_state as state;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -42,12 +44,21 @@ struct AlertLine {
     alerts: Vec<AlertRecord>,
 }
 
+/// The intervals that a command was asked to load, but did not start because of a failure.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SkippedIntervals {
+    pub slug: String,
+    pub environment: String,
+    pub skipped: Vec<Interval>,
+}
+
 /// The content of one line.
 #[derive(Debug)]
 pub enum LogEntry {
     Run(Box<RunRecord>),
     /// The alerts of the run with this ID.
     Alerts(String, Vec<AlertRecord>),
+    Skipped(SkippedIntervals),
     /// A line that this version cannot parse.
     Unreadable,
 }
@@ -59,16 +70,18 @@ impl LogEntry {
             Self::Run(record)
         } else if let Ok(AlertLine { run_id, alerts }) = serde_json::from_str(text) {
             Self::Alerts(run_id, alerts)
+        } else if let Ok(intervals) = serde_json::from_str(text) {
+            Self::Skipped(intervals)
         } else {
             Self::Unreadable
         }
     }
 }
 
-/// The result of [`RunLog::read`].
+/// The result of [`RunLog::read_last`].
 #[derive(Debug, Default)]
 pub struct LogContents {
-    /// All readable records, oldest first.
+    /// Oldest first.
     pub records: Vec<RunRecord>,
     /// The number of lines that this version cannot parse.
     pub unreadable: usize,
@@ -110,7 +123,7 @@ pub struct RunSummary {
 
 impl RunSummary {
     /// `None` for a replay, and for a line without a run.
-    fn parse(line: &[u8]) -> Option<Self> {
+    fn parse(line: &str) -> Option<Self> {
         #[derive(Deserialize)]
         struct Fields {
             slug: String,
@@ -122,7 +135,7 @@ impl RunSummary {
             replayed: Option<IgnoredAny>,
         }
 
-        let line = RunLogLine::parse(str::from_utf8(line).ok()?.trim_end())?;
+        let line = RunLogLine::parse(line)?;
         let fields: Fields = serde_json::from_str(line.record).ok()?;
         fields.replayed.is_none().then_some(Self {
             key: RunKey {
@@ -241,6 +254,14 @@ impl RunLog {
         })
     }
 
+    /// Appends intervals that have no run, so that they count as missing until they are loaded.
+    ///
+    /// # Errors
+    /// As [`RunLog::append`].
+    pub fn append_skipped(&self, intervals: &SkippedIntervals) -> Result<(), StorageError> {
+        self.write(intervals)
+    }
+
     /// Checks that records can be appended, so that a run publishes nothing that it cannot log.
     ///
     /// # Errors
@@ -309,29 +330,41 @@ impl RunLog {
     /// # Errors
     /// When the log cannot be read.
     pub fn records(&self) -> Result<Vec<RunRecord>, StorageError> {
-        Ok(self.read()?.records)
+        Ok(self.read_last(usize::MAX, |_| true)?.records)
     }
 
-    /// All records, and the number of unreadable lines. A missing log is empty.
+    /// The newest `limit` records that `keep` accepts, and the number of unreadable lines. `keep`
+    /// sees all records, oldest first. Only the result is held in memory.
     ///
     /// # Errors
     /// When the log cannot be read.
-    pub fn read(&self) -> Result<LogContents, StorageError> {
-        let mut contents = LogContents::default();
-        for line in self.text()?.lines() {
-            match LogEntry::parse(line) {
-                LogEntry::Run(record) => contents.records.push(*record),
-                LogEntry::Alerts(run_id, alerts) => {
-                    // The run is usually only a few lines above its alerts.
-                    let mut records = contents.records.iter_mut();
-                    if let Some(run) = records.rfind(|record| record.run_id == run_id) {
-                        run.alerts = alerts;
-                    }
+    pub fn read_last(
+        &self,
+        limit: usize,
+        mut keep: impl FnMut(&RunRecord) -> bool,
+    ) -> Result<LogContents, StorageError> {
+        let (mut records, mut unreadable) = (VecDeque::new(), 0);
+        self.for_each_line(|line| match LogEntry::parse(line) {
+            LogEntry::Run(record) if keep(&record) => {
+                records.push_back(*record);
+                if records.len() > limit {
+                    records.pop_front();
                 }
-                LogEntry::Unreadable => contents.unreadable += 1,
             }
-        }
-        Ok(contents)
+            LogEntry::Alerts(run_id, alerts) => {
+                // The run is usually only a few lines above its alerts.
+                if let Some(run) = records.iter_mut().rfind(|run| run.run_id == run_id) {
+                    run.alerts = alerts;
+                }
+            }
+            LogEntry::Run(_) | LogEntry::Skipped(_) => {}
+            LogEntry::Unreadable => unreadable += 1,
+        })?;
+
+        Ok(LogContents {
+            records: records.into(),
+            unreadable,
+        })
     }
 
     /// Passes each complete line after the byte `offset` to `visit`, and returns the offset at which
@@ -369,18 +402,8 @@ impl RunLog {
     /// # Errors
     /// When the log cannot be read.
     pub fn summaries(&self) -> Result<Vec<RunSummary>, StorageError> {
-        let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
-        let file = File::open(state::readable_path(&self.root, LOG)?);
-        let Some(file) = if_found(file).map_err(failed)? else {
-            return Ok(Vec::new());
-        };
-
-        let mut reader = BufReader::with_capacity(1 << 16, file);
-        let (mut line, mut summaries) = (Vec::new(), Vec::new());
-        while reader.read_until(b'\n', &mut line).map_err(failed)? > 0 {
-            summaries.extend(RunSummary::parse(&line));
-            line.clear();
-        }
+        let mut summaries = Vec::new();
+        self.for_each_line(|line| summaries.extend(RunSummary::parse(line)))?;
         Ok(summaries)
     }
 
@@ -389,14 +412,15 @@ impl RunLog {
     /// # Errors
     /// When the log cannot be read.
     pub fn verify(&self) -> Result<Vec<ChainProblem>, StorageError> {
-        let text = self.text()?;
         let mut problems = Vec::new();
         let mut prev = GENESIS.to_owned();
+        let mut number = 0;
 
-        for (number, line) in text.lines().enumerate() {
+        self.for_each_line(|line| {
+            number += 1;
             let mut problem = |message: &str| {
                 problems.push(ChainProblem {
-                    line: number + 1,
+                    line: number,
                     message: message.to_owned(),
                 })
             };
@@ -412,15 +436,23 @@ impl RunLog {
                     prev = line.hash.to_owned();
                 }
             }
-        }
+        })?;
 
         Ok(problems)
     }
 
-    fn text(&self) -> Result<String, StorageError> {
-        let bytes = if_found(std::fs::read(state::readable_path(&self.root, LOG)?))
-            .map_err(StorageError::io("read", &self.path))?;
-        Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
+    /// Passes each line to `visit`, including an incomplete last one.
+    fn for_each_line(&self, mut visit: impl FnMut(&str)) -> Result<(), StorageError> {
+        let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
+        let file = File::open(state::readable_path(&self.root, LOG)?);
+        let Some(file) = if_found(file).map_err(failed)? else {
+            return Ok(());
+        };
+
+        for line in BufReader::with_capacity(1 << 16, file).split(b'\n') {
+            visit(String::from_utf8_lossy(&line.map_err(failed)?).trim_end_matches('\r'));
+        }
+        Ok(())
     }
 }
 
@@ -586,7 +618,7 @@ mod tests {
 
         let mut file = OpenOptions::new().append(true).open(&log.path).unwrap();
         file.write_all(b"no record\n").unwrap();
-        let contents = log.read().unwrap();
+        let contents = log.read_last(usize::MAX, |_| true).unwrap();
         assert_eq!(
             contents
                 .records

@@ -105,7 +105,7 @@ class Viewport {
 }
 
 /** Drags with one pointer, and pinches with two. Calls `onClick` with the target of a pointer that has not moved. */
-function addGestures(svg, viewport, onClick) {
+function addGestures(svg, viewport, signal, onClick) {
   const pointers = new Map();
   let moved = 0;
 
@@ -123,8 +123,8 @@ function addGestures(svg, viewport, onClick) {
     const distance = (pointer) => Math.hypot(pointer.clientX - other.clientX, pointer.clientY - other.clientY) || 1;
     if (other) viewport.zoom(distance(event) / distance(before), other);
     else viewport.pan(event.clientX - before.clientX, event.clientY - before.clientY);
-  });
-  for (const type of ["pointerup", "pointercancel"]) addEventListener(type, (event) => pointers.delete(event.pointerId));
+  }, { signal });
+  for (const type of ["pointerup", "pointercancel"]) addEventListener(type, (event) => pointers.delete(event.pointerId), { signal });
 
   svg.addEventListener("dragstart", (event) => event.preventDefault());
   svg.addEventListener("click", (event) => {
@@ -138,7 +138,8 @@ function addGestures(svg, viewport, onClick) {
   }, { passive: false });
 }
 
-function explore(root) {
+/** Makes a drawing interactive. It continues with the view and the search of the `previous` one, which a refresh has replaced. */
+function explore(root, previous) {
   const [svg, tools, panel] = ["svg", ".tools", "#selection"].map((selector) => root.querySelector(selector));
   tools.hidden = panel.hidden = false;
   const { nodes, edges } = readGraph(svg);
@@ -207,7 +208,8 @@ function explore(root) {
     return found[0];
   }
 
-  addGestures(svg, viewport, (link) => select(nodes.find((node) => node.link === link)));
+  const listeners = new AbortController();
+  addGestures(svg, viewport, listeners.signal, (link) => select(nodes.find((node) => node.link === link)));
   svg.addEventListener("dblclick", (event) => {
     const link = event.target.closest("a");
     if (link) location.href = link.getAttribute("href");
@@ -225,7 +227,24 @@ function explore(root) {
 
   const [id, index] = location.hash.slice(1).split("/");
   const linked = nodes.find((node) => node.link.dataset.id === id);
-  select(linked, linked?.columns[index], true);
+  select(linked, linked?.columns[index], !previous);
+
+  if (previous) {
+    previous.listeners.abort();
+    const { x, y, scale } = previous.viewport;
+    Object.assign(viewport, { x, y, scale }).draw();
+
+    tools.elements.find.value = previous.tools.elements.find.value;
+    if (!linked) search();
+  }
+  return { root, tools, viewport, listeners };
 }
 
-document.querySelectorAll("#graph").forEach(explore);
+let explored;
+function exploreNewGraph() {
+  const root = document.getElementById("graph");
+  if (root && root !== explored?.root) explored = explore(root, explored);
+}
+
+exploreNewGraph();
+document.querySelector("main")?.addEventListener("refresh", exploreNewGraph);

@@ -233,7 +233,7 @@ fn page(
         } }
         (graph)
     };
-    Some(site.page(PageName::Graph(""), title, Refresh::Never, &content))
+    Some(site.page(PageName::Graph(""), title, Refresh::Slow, &content))
 }
 
 fn drawing(catalog: &Catalog, nodes: &[GraphNode], edges: &Edges) -> Markup {

@@ -4,7 +4,6 @@ use super::forms::form;
 use super::parts::{facts, listing, sentence, text, timestamp};
 use super::{Hosting, PageContext, PageName, Refresh};
 use crate::catalog::Catalog;
-use crate::scenario::CatalogScenario;
 use maud::{Markup, html};
 use runi_api::v1::Proposal;
 use runi_lang::workspace::Permission;
@@ -91,33 +90,37 @@ fn differences(site: &PageContext<'_>, plan: &PendingPlan) -> Markup {
     let deployed = plan.deployed.as_deref();
 
     let definition = |catalog: Option<&Catalog>, name: &String| {
-        let scenario = catalog.and_then(|catalog| catalog.scenarios.get(name));
-        let is_visible = |it: &&CatalogScenario| {
-            (site.allows)(Permission::ReadCatalog, &it.herd, &proposed.environment)
-        };
-        scenario
-            .filter(is_visible)
-            .map(CatalogScenario::definition)
-            .unwrap_or_default()
+        let scenario = catalog?.scenarios.get(name)?;
+        (site.allows)(
+            Permission::ReadCatalog,
+            &scenario.herd,
+            &proposed.environment,
+        )
+        .then(|| (scenario.definition(), scenario.redacted_lines))
     };
+    let compare = |name: &String| {
+        let (before, after) = (definition(deployed, name), definition(Some(proposed), name));
+        if before == after {
+            return None;
+        }
+
+        let both = before.as_ref().zip(after.as_ref());
+        let has_hidden_change = both.is_some_and(|(before, after)| before.1 != after.1);
+        let [before, after] = [before, after].map(|it| it.map(|it| it.0).unwrap_or_default());
+        Some((name.clone(), before, after, has_hidden_change))
+    };
+
     let catalogs = deployed.into_iter().chain([proposed]);
     let names: BTreeSet<&String> = catalogs.flat_map(|it| it.scenarios.keys()).collect();
-    let changed: Vec<_> = names
-        .into_iter()
-        .map(|name| {
-            (
-                name,
-                definition(deployed, name),
-                definition(Some(proposed), name),
-            )
-        })
-        .filter(|(_, before, after)| before != after)
-        .collect();
+    let changed: Vec<_> = names.into_iter().filter_map(compare).collect();
 
     html! {
-        @for (name, before, after) in changed.iter().take(MAX_DIFFS) {
+        @for (name, before, after, has_hidden_change) in changed.iter().take(MAX_DIFFS) {
             h3 { (name) }
-            (listing(&format!("Changes to {name}"), &unified_diff(before, after)))
+            @if *has_hidden_change {
+                p.verdict.warning { "A line with a redacted URL has changed. Review it in the repository." }
+            }
+            @if before != after { (listing(&format!("Changes to {name}"), &unified_diff(before, after))) }
         }
         @if changed.len() > MAX_DIFFS {
             p { (sentence(&format!("{} more have changed. `runi diff` shows all of them.", plural((changed.len() - MAX_DIFFS) as u64, "scenario")))) }

@@ -175,6 +175,8 @@ fn recorded(record: &RunRecord, outputs: &BTreeMap<&str, &Dataset>) -> Markup {
         @for alert in record.alerts.iter().filter(|alert| alert.error.is_some()) {
             p.verdict.failed { "The alert on " code { (alert.on) } " could not be sent." }
         }
+        // Other notices can name partitions, whose paths contain column values.
+        @if record.notices.iter().any(|notice| notice == RunRecord::SHORTENED) { p { (RunRecord::SHORTENED) } }
         (charts::timeline(&record.timeline, record.distribution.as_ref(), record.duration_ms))
         (stages(&record.stages))
         @if !rules.is_empty() || !results.is_empty() { h2 { "Quality" } (checks(&results)) (broken_rules(&rules)) }

@@ -23,9 +23,10 @@ const rendered = new WeakMap();
 function patch(main, fresh) {
   const unused = [...main.children];
   const children = [...fresh.children].map((child) => {
-    const at = unused.findIndex((old) => rendered.get(old) === child.outerHTML);
+    const html = child.outerHTML;
+    const at = unused.findIndex((old) => rendered.get(old) === html);
     if (at >= 0) return unused.splice(at, 1)[0];
-    rendered.set(child, child.outerHTML);
+    rendered.set(child, html);
     return child;
   });
 
@@ -37,8 +38,9 @@ function patch(main, fresh) {
   children.forEach((child, at) => main.children[at] === child || main.insertBefore(child, main.children[at] ?? null));
 
   scrollLog(logPosition);
+  main.dispatchEvent(new Event("refresh"));
   if (!focused.isConnected) {
-    const twin = [...main.querySelectorAll("a, pre")].find((it) => it.href === focused.href && it.tagName === focused.tagName);
+    const twin = [...main.querySelectorAll("a, pre, #find")].find((it) => it.href === focused.href && it.tagName === focused.tagName);
     twin?.focus({ preventScroll: true });
   }
 }

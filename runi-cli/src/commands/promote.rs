@@ -91,7 +91,7 @@ pub(super) fn exec(
         shell,
     )?;
 
-    let records = RunLog::at(&root).read()?.records;
+    let records = RunLog::at(&root).records()?;
     let request = PromotionRequest {
         pipelines: &selected.pipelines,
         records: &records,

@@ -328,17 +328,24 @@ impl Cluster {
     }
 
     fn add_account(&self, directory: &Path, name: &str) {
-        self.text(
-            directory,
-            &[
-                "cluster",
-                "auth",
-                "add",
-                name,
-                "--out",
-                self.account(name).to_str().unwrap(),
-            ],
-        );
+        self.add_account_with(directory, name, &[]);
+    }
+
+    fn add_admin(&self, directory: &Path, name: &str) {
+        self.add_account_with(directory, name, &["--admin"]);
+    }
+
+    fn add_account_with(&self, directory: &Path, name: &str, flags: &[&str]) {
+        let file = self.account(name);
+        let add = [
+            "cluster",
+            "auth",
+            "add",
+            name,
+            "--out",
+            file.to_str().unwrap(),
+        ];
+        self.text(directory, &[&add, flags].concat());
     }
 
     /// The file with the credentials of an account.

@@ -345,3 +345,84 @@ fn the_dashboard_follows_local_runs_and_edits() {
     });
     wait_for("", "its code changed");
 }
+
+#[test]
+fn a_skipped_day_before_the_first_loaded_one_is_missing() {
+    let space = chain();
+    assert!(!run_days(&space, "load+", 1, 1));
+    assert!(run_days(&space, "load+", 0, 0));
+
+    write_day(&space, 1, 1, 1);
+    assert!(run_days(&space, "load", 1, 1));
+    let reason = format!("it lacks 1 day: {}", day(1));
+    assert_eq!(health(&space, &["clean"])[0]["reason"], reason);
+
+    assert!(run_days(&space, "clean+", 1, 1));
+    assert_eq!(statuses(&health(&space, &[])), ["good"; 4]);
+    space.runi(&["runs", "--verify"]).exits(0);
+}
+
+#[test]
+fn the_rows_of_a_modified_file_are_counted() {
+    let space = chain();
+    assert!(run_days(&space, "load+", 0, 0));
+    space.write("out/report.csv", "days\n1\n2\n");
+
+    let rows = || {
+        let listed = space.runi(&["ls", "report", "--format", "json"]).exits(0);
+        listed.array()[0]["rows"].clone()
+    };
+    assert_eq!(rows(), 2);
+
+    space.write("out/report.csv", b"\xff\xfe\x00");
+    assert_eq!(rows(), Value::Null);
+}
+
+#[test]
+fn changed_code_makes_a_dataset_stale_without_a_run_log() {
+    let space = chain();
+    assert!(run_days(&space, "load+", 0, 0));
+    std::fs::remove_dir_all(space.path(".runi/runs")).unwrap();
+
+    space.replace("features/chain.dsl", "count(*) as", "count(*) + 1 as");
+    assert_eq!(statuses(&health(&space, &["report"])), ["stale"]);
+}
+
+#[test]
+fn a_source_that_only_serves_references_is_upstream() {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write(
+        "contracts/shop.contract",
+        "Contract: Customer\n  id  int64\n  @key(id)\n\n\
+         Contract: Row\n  customer  int64\n\n\
+         Contract: Order\n  customer  int64\n  @references(customer, Customer.id)\n",
+    );
+    space.write(
+        "features/shop.dsl",
+        r#"Feature: Shop
+
+Scenario: customers
+  @source(type=csv, path="customers.csv", contract=Customer) as customers
+  @sink(type=parquet, path="out/customers.parquet", contract=Customer, name=customers)
+
+Scenario: orders
+  @source(customers) as keys
+  @source(type=csv, path="orders.csv", contract=Row) as rows
+  @do select customer from rows
+  @sink(type=parquet, path="out/orders.parquet", contract=Order)
+"#,
+    );
+    space.write("customers.csv", "id\n1\n");
+    space.write("orders.csv", "customer\n1\n");
+    space.runi(&["run"]).exits(0);
+
+    std::fs::remove_file(space.path("customers.csv")).unwrap();
+    space.runi(&["run", "--keep-going"]).exits(4);
+    assert_eq!(statuses(&health(&space, &[])), ["failed", "upstream"]);
+
+    space
+        .runi(&["lineage", "--impact", "Customer.id"])
+        .exits(0)
+        .stdout_has(&["features/shop.dsl:11"]);
+}

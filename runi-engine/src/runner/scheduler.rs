@@ -6,7 +6,11 @@ use super::scenario::{Failure, Report, ScenarioRun, Shared};
 use super::speculative::STACK_SIZE;
 use super::{RequestedScenario, RunnerEvent, RunnerSummary};
 use crate::run::{RunOptions, RunOutcome};
+use runi_io::run_log::{RunLog, SkippedIntervals};
+use runi_model::interval::Interval;
+use runi_model::ir::Pipeline;
 use runi_model::lock;
+use runi_model::record::{NotRun, NotRunReason};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
@@ -88,13 +92,43 @@ pub(super) fn run(
     scheduler.run_all(&shared, jobs > 1);
 
     let mut summary = RunnerSummary::default();
-    for progress in scheduler.progress {
+    for (scenario, progress) in scenarios.iter().zip(scheduler.progress) {
+        log_skipped_intervals(scenario.pipeline, &progress.summary.not_run, planner);
         summary.runs.extend(progress.summary.runs);
         summary.runs.extend(progress.last_attempt);
         summary.fresh.extend(progress.summary.fresh);
         summary.not_run.extend(progress.summary.not_run);
     }
     summary
+}
+
+/// An interval before the first loaded one leaves no gap, so only the log shows that it is missing.
+fn log_skipped_intervals(pipeline: &Pipeline, not_run: &[NotRun], planner: &Planner<'_>) {
+    let is_expected = |run: &&NotRun| match run.reason {
+        NotRunReason::UpstreamFailed { .. } => true,
+        // Only a backfill has asked for these intervals.
+        NotRunReason::Stopped { .. } => planner.request.range.start.is_some(),
+        NotRunReason::Interrupted => false,
+    };
+    let options = planner.options;
+    let skipped: Vec<Interval> = not_run
+        .iter()
+        .filter(is_expected)
+        .filter_map(|run| run.interval.as_ref()?.parse().ok())
+        .collect();
+    if skipped.is_empty() || !options.recorded {
+        return;
+    }
+
+    let intervals = SkippedIntervals {
+        slug: pipeline.slug.clone(),
+        environment: pipeline.environment.clone(),
+        skipped,
+    };
+    // The command already fails because of the run that has caused the skips.
+    if let Err(error) = RunLog::at(&options.root).append_skipped(&intervals) {
+        tracing::warn!(%error, scenario = pipeline.slug, "cannot log the skipped intervals");
+    }
 }
 
 /// Jobs that could never be busy would only take memory from the others.

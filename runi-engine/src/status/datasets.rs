@@ -3,6 +3,7 @@
 use super::{OutputState, ScenarioState};
 use crate::error::EngineError;
 use crate::run::datasets::writer_id;
+use runi_io::ErrorCategory;
 use runi_io::connector::StateTarget;
 use runi_model::interval::Interval;
 use serde::Serialize;
@@ -54,7 +55,12 @@ impl ScenarioState<'_> {
             location: &location,
         };
         let store = connectors.get(&location)?.state();
-        let rows = store.map(|store| store.count_rows(&target)).transpose()?;
+        let is_file = !location.format.is_table();
+        let rows = match store.map(|store| store.count_rows(&target)).transpose() {
+            // Another tool has written a file that cannot be parsed, and a run would replace it.
+            Err(error) if is_file && error.category() != ErrorCategory::Environment => None,
+            rows => rows?,
+        };
 
         let has_rows_of_older_code = output.writer.as_ref().is_some_and(|writer| {
             let mut loads = writer.intervals.values();

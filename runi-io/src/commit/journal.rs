@@ -487,10 +487,9 @@ fn logged_record(
             .as_ref()
             .is_none_or(|error| error.code != INCOMPLETE_COMMIT.id)
     };
-    Ok(RunLog::at(root)
-        .records()?
-        .into_iter()
-        .find(|known| known.run_id == record.run_id && is_final(known)))
+    let is_wanted = |known: &RunRecord| known.run_id == record.run_id && is_final(known);
+    let found = RunLog::at(root).read_last(usize::MAX, is_wanted)?;
+    Ok(found.records.into_iter().next())
 }
 
 /// The result of [`sweep`].

@@ -236,6 +236,15 @@ async function localDashboard() {
   await inspect(page, "local-dataset");
   const [, ...repair] = (await page.locator("code", { hasText: "runi run" }).textContent()).split(" ");
 
+  const graph = await open("desktop");
+  await graph.goto(page.url());
+  await follow(graph, "Lineage", /graph/);
+  await graph.locator("#find").fill("out/load");
+  await graph.keyboard.press("Enter");
+  await graph.getByRole("button", { name: "Zoom in" }).click();
+  await graph.locator("#selection").filter({ hasText: "Failed" }).waitFor();
+  const view = await graph.locator("svg.lineage").getAttribute("viewBox");
+
   await page.context().setOffline(true);
   await page.getByRole("alert").filter({ hasText: "Not connected" }).waitFor();
   writeDay(BAD_DAY, 1);
@@ -243,6 +252,9 @@ async function localDashboard() {
   await page.context().setOffline(false);
   await verdict(page, "Good");
   assert.ok(await page.locator("#connection").isHidden());
+
+  await graph.locator("#selection").filter({ hasText: "Good" }).waitFor();
+  assert.equal(await graph.locator("svg.lineage").getAttribute("viewBox"), view, "a refresh keeps the view");
 }
 
 async function documentationSite() {

@@ -124,47 +124,37 @@ pub(super) fn exec(
     if args.verify {
         return verify(&log, shell);
     }
+
+    let mut selection = RunSelection {
+        environment: global.env.as_deref(),
+        name: args.scenario.as_deref(),
+        ..RunSelection::default()
+    };
     let LogContents {
         mut records,
         unreadable,
-    } = log.read()?;
+    } = log.read_last(args.last.get(), |record| selection.add(record))?;
     if unreadable > 0 {
         let lines = plural(unreadable as u64, "line");
         shell.warn(&format!(
             "cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"
         ));
     }
-    records.retain(|record| {
-        global
-            .env
-            .as_ref()
-            .is_none_or(|wanted| *wanted == record.environment)
-    });
     if let Some(wanted) = &args.scenario {
-        let known: BTreeSet<String> = records.iter().map(|record| record.slug.clone()).collect();
-        records.retain(|record| {
-            record.slug == *wanted
-                || record.scenario == *wanted
-                || record.run_id.starts_with(wanted.as_str())
-        });
+        let known = &selection.known_slugs;
         // In JSON, an empty list is a valid result.
         if records.is_empty() && !known.is_empty() && args.format == DataFormat::Human {
             let error = CommandError::usage(format!("the log has no run of `{wanted}`"));
             return Err(error.suggest(
-                nearest(wanted, &known),
-                format!("the log has runs of {}", quoted(&known)),
+                nearest(wanted, known),
+                format!("the log has runs of {}", quoted(known)),
             ));
         }
     }
-    if args.format == DataFormat::Human
-        && has_gaps(
-            &records,
-            global.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT),
-        )
-    {
+    if args.format == DataFormat::Human && selection.has_gaps() {
         match spans(&[], global) {
             Ok(mut spans) => {
-                spans.retain(|span| records.iter().any(|record| record.slug == span.scenario));
+                spans.retain(|span| selection.selected_slugs.contains(&span.scenario));
                 print_gaps(&spans, global, shell);
             }
             Err(error) => shell.warn(&format!(
@@ -174,7 +164,6 @@ pub(super) fn exec(
         }
     }
     records.reverse();
-    records.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&records)?,
         DataFormat::Human if records.is_empty() => {
@@ -251,25 +240,49 @@ fn status(record: &RunRecord) -> String {
     })
 }
 
-/// Whether the log has gaps between the intervals of a scenario. Another host may have processed
-/// them.
-fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
-    let mut done: BTreeMap<(&str, IntervalUnit), BTreeSet<Interval>> = BTreeMap::new();
-    for record in records
-        .iter()
-        .filter(|record| record.status == RunStatus::Succeeded && record.environment == environment)
-    {
-        if let Some(interval) = record
-            .interval
-            .as_ref()
-            .and_then(|interval| interval.parse::<Interval>().ok())
-        {
-            done.entry((&record.slug, interval.unit))
-                .or_default()
-                .insert(interval);
+/// Selects runs while the log is read, and remembers what the hints need to know about all of them.
+#[derive(Default)]
+struct RunSelection<'a> {
+    environment: Option<&'a str>,
+    /// A scenario, or the start of a run ID.
+    name: Option<&'a str>,
+    known_slugs: BTreeSet<String>,
+    selected_slugs: BTreeSet<String>,
+    completed: BTreeMap<(String, IntervalUnit), BTreeSet<Interval>>,
+}
+
+impl RunSelection<'_> {
+    /// Returns whether the run is selected.
+    fn add(&mut self, record: &RunRecord) -> bool {
+        if self.environment.is_some_and(|it| it != record.environment) {
+            return false;
         }
+        self.known_slugs.insert(record.slug.clone());
+
+        let is_named = |name: &str| {
+            record.slug == name || record.scenario == name || record.run_id.starts_with(name)
+        };
+        if !self.name.is_none_or(is_named) {
+            return false;
+        }
+        self.selected_slugs.insert(record.slug.clone());
+
+        let interval = record.interval.as_ref();
+        if let Some(interval) = interval.and_then(|it| it.parse::<Interval>().ok())
+            && record.status == RunStatus::Succeeded
+            && record.environment == self.environment.unwrap_or(DEFAULT_ENVIRONMENT)
+        {
+            let scenario = (record.slug.clone(), interval.unit);
+            self.completed.entry(scenario).or_default().insert(interval);
+        }
+        true
     }
-    done.values().any(|intervals| !gaps(intervals).is_empty())
+
+    /// Whether the log has gaps between the intervals of a scenario. Another host may have processed
+    /// them.
+    fn has_gaps(&self) -> bool {
+        self.completed.values().any(|it| !gaps(it).is_empty())
+    }
 }
 
 /// Reads the completed intervals from the outputs of the selected scenarios.

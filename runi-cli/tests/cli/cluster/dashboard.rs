@@ -3,6 +3,7 @@
 
 use super::tokens::two_herds;
 use super::{Cluster, SERVER, TIMEOUT};
+use crate::health::eventually;
 use crate::support::Space;
 use runi_api::Credentials;
 use serde_json::{Value, json};
@@ -89,10 +90,11 @@ impl Cluster {
 
     /// The status and the text of a page for an account.
     pub(super) fn page(&self, account: &str, name: &str) -> (u16, String) {
-        let address = format!(
-            "https://{}/dashboard/{name}",
-            self.own_credentials().address
-        );
+        self.page_from(&self.own_credentials().address, account, name)
+    }
+
+    fn page_from(&self, server: &str, account: &str, name: &str) -> (u16, String) {
+        let address = format!("https://{server}/dashboard/{name}");
         let cookie = format!("a=b; __Host-runi={}", self.token_of(account));
         let (status, _, text) = send(&self.browser(), "GET", &address, &[("cookie", &cookie)], "");
         (status, text)
@@ -418,6 +420,35 @@ fn a_run_without_new_rows_does_not_hide_the_quarantine() {
     space.write("data/more.csv", "id\n4\n");
     cluster.text(root, &["runs", "trigger", "--wait"]);
     assert!(cluster.page("bob", "").1.contains("<b>1</b> Good"));
+}
+
+#[test]
+fn an_open_page_recovers_after_a_leader_change() {
+    let space = chain();
+    let root = space.root();
+    let mut cluster = Cluster::start(root);
+    for name in ["two", "three"] {
+        let token = cluster.text(root, &["cluster", "join-token"]);
+        cluster.add(name, root, &[SERVER, &["--join", token.trim()]].concat());
+    }
+    cluster.text(root, &["apply"]);
+    cluster.add_admin(root, "ada");
+
+    let mut servers = cluster.addresses(root);
+    let leader = cluster.leader(root);
+    servers.remove(&leader);
+    let wait_for_pages = |cluster: &Cluster| {
+        for server in servers.values() {
+            eventually("the list of datasets", || {
+                let (status, page) = cluster.page_from(server, "ada", "index.html");
+                (status == 200 && page.contains("dataset-")).then_some(())
+            });
+        }
+    };
+
+    wait_for_pages(&cluster);
+    cluster.kill(&leader);
+    wait_for_pages(&cluster);
 }
 
 #[test]

@@ -99,19 +99,8 @@ fn changes_go_on_while_most_servers_have_room() {
     cluster.keep_state("two", &two);
     cluster.add_three(root);
     cluster.store_secret(root, "team/before");
-    let account = cluster.home.path().join("ada");
-    cluster.text(
-        root,
-        &[
-            "cluster",
-            "auth",
-            "add",
-            "ada",
-            "--admin",
-            "--out",
-            account.to_str().unwrap(),
-        ],
-    );
+    cluster.add_admin(root, "ada");
+    let account = cluster.account("ada");
     let says = |status: &str, name: &str, text: &str| {
         status
             .lines()

@@ -169,19 +169,7 @@ fn an_active_run_has_live_counters_and_can_be_cancelled() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    let file = cluster.account("ada");
-    cluster.text(
-        root,
-        &[
-            "cluster",
-            "auth",
-            "add",
-            "ada",
-            "--admin",
-            "--out",
-            file.to_str().unwrap(),
-        ],
-    );
+    cluster.add_admin(root, "ada");
 
     let metrics = eventually("live counters", || {
         let metrics = cluster.metrics();
@@ -235,7 +223,10 @@ fn an_active_run_has_live_counters_and_can_be_cancelled() {
 #[test]
 fn a_pending_plan_shows_the_diff_of_visible_herds_and_can_be_approved() {
     let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nviewer = [\"@dan\"]\n[approvals]\nrequired = 1";
-    let space = two_herds(roles).committed();
+    let space = two_herds(roles);
+    let alert = "Scenario: ours\n  @alert(on=failure, to=\"https://example.com/0LD\")\n";
+    space.replace("features/all.dsl", "Scenario: ours\n", alert);
+    let space = space.committed();
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
@@ -245,6 +236,7 @@ fn a_pending_plan_shows_the_diff_of_visible_herds_and_can_be_approved() {
 
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     space.replace("features/all.dsl", "out/theirs.csv", "out/private.csv");
+    space.replace("features/all.dsl", "0LD", "T0KEN");
     let id = super::approvals::id(&cluster.says(root, &["apply"], 1, "has 0 of 1"));
 
     let page = cluster.page("bob", "plans.html").1;
@@ -260,6 +252,8 @@ fn a_pending_plan_shows_the_diff_of_visible_herds_and_can_be_approved() {
         !page.contains("private") && !page.contains("theirs"),
         "{page}"
     );
+
+    assert!(page.contains("redacted URL has changed") && !page.contains("T0KEN"));
 
     let form = format!("action=approve&id={id}&back=plans.html");
     assert_eq!(

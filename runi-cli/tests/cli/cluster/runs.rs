@@ -469,23 +469,11 @@ fn whoever_was_removed_hears_nothing_more() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    let file = cluster.home.path().join("ada");
-    cluster.text(
-        root,
-        &[
-            "cluster",
-            "auth",
-            "add",
-            "ada",
-            "--admin",
-            "--out",
-            file.to_str().unwrap(),
-        ],
-    );
+    cluster.add_admin(root, "ada");
     cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
     let mut follow = cluster.command(root, &["runs", "logs", "copy-rows", "--follow"]);
     let mut follow = follow
-        .env("RUNI_CLUSTER", &file)
+        .env("RUNI_CLUSTER", cluster.account("ada"))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -675,18 +675,7 @@ fn the_first_server_replaces_its_revoked_credentials_while_another_one_leads() {
     let mut cluster = Cluster::new();
     cluster.add_three(root);
     let old = cluster.own_credentials().token;
-    cluster.text(
-        root,
-        &[
-            "cluster",
-            "auth",
-            "add",
-            "ada",
-            "--admin",
-            "--out",
-            cluster.account("ada").to_str().unwrap(),
-        ],
-    );
+    cluster.add_admin(root, "ada");
     cluster.run_as(
         "ada",
         root,

@@ -53,7 +53,6 @@ impl OutputKind {
 /// The state file and the files of an output.
 #[derive(Debug)]
 struct Observation {
-    kind: OutputKind,
     document: StateDocument,
     diff: FileDiff,
 }
@@ -79,11 +78,7 @@ impl Observation {
                 }
             }
 
-            return Ok(Self {
-                kind,
-                document,
-                diff,
-            });
+            return Ok(Self { document, diff });
         }
     }
 
@@ -100,11 +95,7 @@ impl Observation {
 
         let document = StateFile::of_directory(output).read(stores)?;
         if let Some(diff) = diff_for_new_interval(stores, output, &document, spec, written)? {
-            return Ok(Self {
-                kind,
-                document,
-                diff,
-            });
+            return Ok(Self { document, diff });
         }
 
         let mut observed = Self::of(stores, output, kind)?;
@@ -218,7 +209,7 @@ pub(crate) fn read_state(
         .stored_state())
 }
 
-/// Implements [`StateStore::count_rows`](runi_io::connector::StateStore::count_rows). A directory
+/// Implements [`StateStore::count_rows`](runi_io::connector::StateStore::count_rows). The output
 /// is read with `source` if its state does not know all files.
 pub(crate) fn count_rows(
     stores: &ObjectStores,
@@ -230,9 +221,9 @@ pub(crate) fn count_rows(
         return count_interval_rows(stores, target);
     }
 
-    let Observation { kind, diff, .. } = Observation::of_target(stores, target)?;
+    let diff = Observation::of_target(stores, target)?.diff;
     let is_known = diff.files.values().all(|entry| entry.content.is_some());
-    if is_known || kind == OutputKind::File || location.encryption_key().is_some() {
+    if is_known || location.encryption_key().is_some() {
         return Ok(total_rows(diff.files.values()));
     }
 
