@@ -1,7 +1,7 @@
 """Measures what telemetry costs: `python benches/telemetry.py --runi target/dist/runi`.
 
-Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. It does so with the few rows of the sample, and
-then with so many generated rows that a run takes about a second.
+Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. With `--work`, it does the same with W1,
+which `generate.py` writes.
 """
 
 import argparse
@@ -64,21 +64,6 @@ def measure(runi, space, variables):
     return time.perf_counter() - start[0], cpu() - start[1]
 
 
-def lengthen(runi, space, seconds):
-    """Gives the sample so many orders that its run takes about this time. Returns their number."""
-    rows = 10_000
-    while True:
-        with (space / "data/orders.csv").open("w") as file:
-            file.write("order_id,customer,email,amount,ordered_on\n")
-            # One of 100 has a negative amount, and is quarantined.
-            order = lambda at: f"{at},Name {at},Name{at}@example.com,{at % 500 if at % 100 else -1}.50,2026-01-{at % 28 + 1:02}\n"
-            file.writelines(map(order, range(rows)))
-        took = min(measure(runi, space, {})[0] for _ in range(2))
-        if took > 0.9 * seconds:
-            return rows
-        rows = round(rows * seconds / took)
-
-
 def compare(title, runi, space, receiver, rounds):
     def pair(number):
         # They take turns, also in who is first, so that a busy machine slows down both.
@@ -104,19 +89,17 @@ def compare(title, runi, space, receiver, rounds):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runi", type=lambda path: Path(path).resolve(), required=True)
-    parser.add_argument("--workspace", type=Path, help="measures only this workspace, with its own data")
+    parser.add_argument("--work", type=Path, help="the output directory of generate.py")
     parser.add_argument("--rounds", type=int, default=51)
-    parser.add_argument("--seconds", type=float, default=1, help="how long the long run takes; 0 leaves it out")
     options = parser.parse_args()
     runi, receiver = options.runi, Receiver()
-    if options.workspace:
-        return compare(options.workspace, runi, options.workspace, receiver, options.rounds)
     with tempfile.TemporaryDirectory() as temporary:
         subprocess.run([runi, "init", "orders"], cwd=temporary, capture_output=True, check=True)
         space = Path(temporary) / "orders"
         compare("the sample", runi, space, receiver, options.rounds)
-        if options.seconds > 0:
-            compare(f"the sample with {lengthen(runi, space, options.seconds):,} rows", runi, space, receiver, options.rounds)
+    if options.work:
+        os.environ["RUNI_BENCH_MASK_KEY"] = "0123456789abcdef0123456789abcdef"
+        compare("W1", runi, options.work / "w1_parquet", receiver, options.rounds)
 
 
 if __name__ == "__main__":

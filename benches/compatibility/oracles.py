@@ -7,7 +7,7 @@
 `datacontract breaking` returns a verdict for consumers and one for producers. For Avro, two libraries write records with one schema and
 read them with the other, in both directions. Reading old records with the new schema is the producer's axis (BACKWARD in Confluent), and
 reading new records with the old schema is the consumer's axis (FORWARD). `buf breaking` has one verdict for both, and the table contains
-the names of its violated rules in the category FILE. `docs/compatibility.md` shows the table beside Runi's verdicts, and a test compares
+the names of its violated rules in the category FILE. `docs/reference/compatibility.md` shows the table beside Runi's verdicts, and a test compares
 them.
 """
 

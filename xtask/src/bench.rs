@@ -10,7 +10,8 @@ use std::{env, fs};
 
 /// The tools that Runi is compared with, and the libraries that the scripts use.
 const PYTHON_PACKAGES: &str = "adbc-driver-postgresql==1.13.0 bytewax==0.21.1 \
-    confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1";
+    confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 playwright==1.66.1 \
+    pyarrow==26.0.1";
 
 /// Each benchmark, and the arguments of `benches/NAME.py`. [`Paths::expand`] fills in the braces.
 const BENCHMARKS: &[(&str, &str)] = &[
@@ -35,7 +36,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
         "cluster",
         "--runi {runi} --work {work} --load {load} --rounds 3 --seconds 3",
     ),
-    ("telemetry", "--runi {runi} --rounds 21"),
+    ("telemetry", "--runi {runi} --work {work} --rounds 21"),
     ("mutants", "--runi {runi}"),
     ("synth", "{runi}"),
     ("watch", "--runi {runi}"),
@@ -43,6 +44,7 @@ const BENCHMARKS: &[(&str, &str)] = &[
     ("lsp", "--runi {runi}"),
     ("plugins", "{runi}"),
     ("dashboard", "--runi {runi} --history {history}"),
+    ("graph", "--runi {runi}"),
     (
         "diff",
         "--runi {runi} --work {work} --out benches/results/diff.json",
@@ -172,7 +174,7 @@ fn measure(
         command
     };
 
-    if matches!(name, "run" | "distributed") {
+    if matches!(name, "run" | "distributed" | "telemetry") {
         python("generate").arg("--out").arg(&paths.work).run()?;
     }
 
