@@ -2,6 +2,7 @@
 
 use crate::error::QueryError;
 use crate::execution::evaluate::evaluation_message;
+use crate::parser::lambdas::with_written_parameters;
 use crate::parser::repeated_names::without_number;
 use crate::parser::text::SqlText;
 use crate::planner::UnknownView;
@@ -112,7 +113,7 @@ const FUNCTIONS: [(&str, &str, &str); 3] = [
 ];
 
 /// The fallback help for constructs that DataFusion does not support.
-const UNSUPPORTED: &str = "Runi's `docs/sql.md` lists other ways to write such queries";
+const UNSUPPORTED: &str = "Runi's `docs/reference/sql.md` lists other ways to write such queries";
 
 /// The message for a `limit` or `offset` that is not a literal.
 pub(crate) const LIMIT_NOT_LITERAL: &str = "`limit` and `offset` must be literal numbers";
@@ -519,7 +520,7 @@ pub(crate) fn clean(message: &str) -> String {
             .and_then(|head| head.rsplit_once(' '))
             .map_or(line, |(head, _)| head)
     });
-    let mut line = line.to_owned();
+    let mut line = with_written_parameters(line);
     for prefix in [
         "Error during planning: ",
         "This feature is not implemented: ",

@@ -514,3 +514,37 @@ fn long_chains_of_prefixes_and_indexes_are_rejected() {
         assert_eq!(errors(&sql)[0].kind, SqlErrorKind::Syntax);
     }
 }
+
+#[test]
+fn a_lambda_reads_the_fields_of_its_parameter() {
+    for (sql, ty) in [
+        ("list_transform(legs, lambda leg: leg.id)", "list<string>"),
+        ("list_filter(legs, leg -> leg.notional > 0)[1].id", "string"),
+        ("[leg.id.upper() for leg in legs]", "list<string>"),
+        ("[it.legs[1].id for it in [{legs: legs}]]", "list<string>"),
+        ("[it.leg.id for it in [{leg: legs[1]}]]", "list<string>"),
+    ] {
+        assert_eq!(typed(sql).ty.to_string(), ty, "{sql}");
+    }
+
+    assert!(!errors("[leg.id for leg in legs] || [leg.id]").is_empty());
+}
+
+#[test]
+fn a_parameter_hides_a_column_only_inside_its_lambda() {
+    for (sql, expected) in [
+        ("[upper(email) for email in [trade_id]]", "trade_id"),
+        ("[[email] for email in [trade_id]]", "trade_id"),
+        ("[email.id for email in legs]", "legs"),
+        ("[legs[1].id for id in [trade_id]]", "legs trade_id"),
+        ("[email for email in [email]]", "email"),
+        (
+            "[email for email in [trade_id]][1] || email",
+            "email trade_id",
+        ),
+    ] {
+        let mut columns: Vec<String> = typed(sql).reads.into_iter().map(|it| it.0).collect();
+        columns.sort();
+        assert_eq!(columns.join(" "), expected, "{sql}");
+    }
+}

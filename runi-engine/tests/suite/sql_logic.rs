@@ -1,4 +1,4 @@
-//! Runs the sqllogictest files in `golden/sql`, and the expressions in `docs/sql.md`.
+//! Runs the sqllogictest files in `golden/sql`, and the expressions in `docs/reference/sql.md`.
 //!
 //! `tests/oracles/sql` checks the same cases against DuckDB and PostgreSQL.
 
@@ -63,7 +63,7 @@ fn every_tenth_golden_query_on_executors() {
 
 #[test]
 fn documented_differences() {
-    let text = fs::read_to_string(format!("{REPOSITORY}/docs/sql.md")).unwrap();
+    let text = fs::read_to_string(format!("{REPOSITORY}/docs/reference/sql.md")).unwrap();
     let records: Vec<String> = text.lines().filter_map(documented_record).collect();
     assert!(records.len() > 20);
 

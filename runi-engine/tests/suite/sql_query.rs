@@ -829,6 +829,8 @@ fn lambdas_rows_and_stars_keep_their_lineage() {
     // The parameter hides the column.
     let hidden = lineage("select list_transform([id], lambda email: email) as x from trades");
     assert!(!hidden[0].contains("email"), "{hidden:?}");
+    let hidden = lineage("select [[email] for email in [id]] as x from trades");
+    assert!(!hidden[0].contains("email"), "{hidden:?}");
 
     let matches = "select regexp_matches(email, 'a', 'g') as m, id from trades";
     assert_eq!(rows(matches), "trades.email");
@@ -904,10 +906,6 @@ fn rewrites_reject_what_they_would_change() {
             "differently",
         ),
         ("select random() as r, r as s from trades", "random value"),
-        (
-            "select id || 'x' as k, [k for id in ['a']] as l from trades",
-            "hides a column",
-        ),
         (
             "select [nothing for n in [1]] as l from trades",
             "`nothing`",

@@ -182,6 +182,51 @@ fn expressions_are_evaluated_on_batches() {
     );
 }
 
+fn first_value(values: &dyn Array) -> String {
+    arrow::util::display::array_value_to_string(values, 0).unwrap()
+}
+
+#[tokio::test]
+async fn a_parameter_hides_a_column() {
+    for (sql, expected) in [
+        ("[upper(Name) for Name in ['p', 'q']]", "[P, Q]"),
+        ("[Name || 'p' for Name in [Name]]", "[ap]"),
+        ("[[id] for id in [7, 8] if id > 7]", "[[8]]"),
+        ("[[id + 1 for id in [id, 0]] for id in [7]]", "[[8, 1]]"),
+        ("[id.id for id in [{id: 7}]]", "[7]"),
+    ] {
+        let compiled = DataFusionEngine::shared()
+            .compile(sql, &batch().schema(), &SqlBindings::new(), RunClock::now())
+            .unwrap();
+        let values = compiled.evaluate(&batch()).unwrap();
+        assert_eq!(first_value(values.as_ref()), expected, "{sql}");
+
+        for from in [
+            "t",
+            "t join t u using (id, Name)",
+            "(select * from t union all select * from t)",
+        ] {
+            let query = format!("select {sql} as x from {from} where id = 1");
+            let batches = run(&query).await.unwrap();
+            assert_eq!(
+                first_value(batches[0].column(0).as_ref()),
+                expected,
+                "{query}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_parameter_changes_neither_an_alias_nor_the_name_of_a_column() {
+    let sql = "select id as k, [k + id for id in [7]][1] from t where id = 1";
+    let batches = run(sql).await.unwrap();
+
+    assert_eq!(first_value(batches[0].column(1).as_ref()), "8");
+    let name = batches[0].schema().field(1).name().clone();
+    assert!(!name.contains(char::is_control), "{name:?}");
+}
+
 #[test]
 fn an_expression_returns_the_type_that_was_checked() {
     // The scale of a rounded decimal is only known after the second argument is folded.

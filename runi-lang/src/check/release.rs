@@ -162,15 +162,15 @@ fn fields(cols: &[TracedColumn], rows: &RowChoices) -> Vec<String> {
 
 impl TracedColumn {
     /// Releases the field if the step derived the column from it, and returns whether it did. A
-    /// column from which the values can be recovered is not released: a release covers results, not
-    /// the data itself.
+    /// column that contains the values, or their items, fields or entries, is not released: a
+    /// release covers results, not the data itself.
     fn release(&mut self, field: &str) -> bool {
         let read = self
             .origins
             .iter()
             .filter(|(origin, _)| origin.view.starts_with(MARK) && origin.column == field);
         let read: Vec<Dependence> = read.map(|(_, how)| *how).collect();
-        if read.is_empty() || read.iter().any(|how| how.masks.has(MaskSet::VALUE)) {
+        if read.is_empty() || read.iter().any(|how| how.masks.has(MaskSet::CONTAINED)) {
             return false;
         }
         self.release_labels(field);

@@ -99,15 +99,19 @@ impl MaskSet {
     pub const KEYED: Self = Self(Self::HASH.0 | Self::ENCRYPT.0);
     pub const PARTIAL: Self = Self(4);
     pub const GENERALISE: Self = Self(8);
-    /// Flag: the value can be recovered from some cells, possibly in another form.
-    pub const VALUE: Self = Self(16);
+    /// Flag: some cells contain the value, or one of its items, fields or entries. Unlike
+    /// [`Self::VALUE`], it allows that the value decides which of them a cell has.
+    pub const CONTAINED: Self = Self(128);
+    /// Flag: the value can be recovered from some cells, possibly in another form. It implies
+    /// [`Self::CONTAINED`].
+    pub const VALUE: Self = Self(16 | Self::CONTAINED.0);
     /// Flag: some cells may hold this value alone, even if others hold values of other columns.
     pub const ALONE: Self = Self(32);
     /// Flag: the value can be recovered from every cell.
     pub const EVERY: Self = Self(64);
-    pub const ALL: Self = Self(127);
+    pub const ALL: Self = Self(u8::MAX);
     /// All masks, but only some cells have the value.
-    pub const SOME: Self = Self(63);
+    pub const SOME: Self = Self(Self::ALL.0 & !Self::EVERY.0);
     /// The other cells hold constants. An average over both could be pushed across a `generalise`
     /// bucket boundary.
     pub const BESIDE_CONSTANTS: Self = Self(Self::SOME.0 & !Self::GENERALISE.0);

@@ -2,7 +2,7 @@
 //!
 //! A column has a label for its *value* and one for its *presence*, which is whether a cell is
 //! null. A relation has a label for its *rows*: which there are, how often, and in which order.
-//! `docs/privacy.md` has the same table, and a test compares them.
+//! `docs/explanation/privacy.md` has the same table, and a test compares them.
 //!
 //! See the [definition of noninterference by Goguen and
 //! Meseguer](https://doi.org/10.1109/SP.1982.10014).

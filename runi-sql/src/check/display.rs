@@ -1,5 +1,6 @@
 //! Formats expressions as SQL, for messages.
 
+use crate::parser::lambdas::with_written_parameters;
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::{Between, Case, InList, Like};
@@ -89,7 +90,7 @@ pub(crate) fn display(expr: &Expr) -> String {
                 subject.chain(cases).chain(otherwise).collect::<String>()
             )
         }
-        other => other.human_display().to_string(),
+        other => with_written_parameters(&other.human_display().to_string()),
     }
 }
 
@@ -118,6 +119,7 @@ fn operand(expr: &Expr) -> String {
         expr,
         Expr::Literal(..)
             | Expr::Column(_)
+            | Expr::LambdaVariable(_)
             | Expr::Cast(_)
             | Expr::TryCast(_)
             | Expr::ScalarFunction(_)

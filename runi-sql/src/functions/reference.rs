@@ -1,4 +1,4 @@
-//! Describes the functions that DataFusion does not document, and generates `docs/functions.md`.
+//! Describes the functions that DataFusion does not document, and generates `docs/reference/functions.md`.
 
 use Category::{Dates, Json, Lists, Numbers, Patterns, Strings};
 
@@ -116,13 +116,16 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::fmt::Write;
 
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/functions.md");
+    const PAGE: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/functions.md"
+    );
 
     const INTRODUCTION: &str = "# Functions
 
 This page is generated from the function registry. [Coming from DuckDB or PostgreSQL](sql.md) lists the differences in results.
 
-The last column has the rule that the nullability check and the [privacy proof](privacy.md) apply to a scalar function:
+The last column has the rule that the nullability check and the [privacy proof](../explanation/privacy.md) apply to a scalar function:
 
 - **total**: it returns null only for a null argument, and fails only for an invalid option or an overflow.
 - **safe**: it fails only for an invalid option, but its arguments can decide whether it is null.

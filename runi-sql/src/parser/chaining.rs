@@ -84,7 +84,7 @@ fn with_field(value: Expr, field: Ident) -> Expr {
     }
 }
 
-pub(super) fn with_access(value: Expr, access: AccessExpr) -> Expr {
+fn with_access(value: Expr, access: AccessExpr) -> Expr {
     let (root, mut access_chain) = match value {
         Expr::CompoundFieldAccess { root, access_chain } => (root, access_chain),
         other => (Box::new(other), Vec::new()),

@@ -12,7 +12,7 @@ pub(crate) mod dialect;
 mod formats;
 pub mod grammar;
 mod keywords;
-mod lambdas;
+pub(crate) mod lambdas;
 mod lists;
 mod macros;
 mod misread;

@@ -7,6 +7,7 @@
 //! - The output columns of a step need distinct names, so repeated ones get a suffix, as in DuckDB.
 
 use super::corrections::written_name;
+use super::lambdas::with_written_parameters;
 use super::template::take;
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
@@ -94,16 +95,23 @@ pub(crate) fn with_distinct_names(
     plan: LogicalPlan,
 ) -> Result<(LogicalPlan, Vec<(String, String)>)> {
     let columns = plan.schema().columns();
-    let written: BTreeSet<&str> = columns.iter().map(|it| without_number(&it.name)).collect();
-    if written.len() == columns.len() {
+    let names: Vec<String> = columns
+        .iter()
+        .map(|it| with_written_parameters(without_number(&it.name)))
+        .collect();
+    let written: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    // The name that DataFusion generates for an expression includes its lambdas.
+    let has_parameters = columns
+        .iter()
+        .any(|it| !written.contains(without_number(&it.name)));
+    if written.len() == columns.len() && !has_parameters {
         return Ok((plan, Vec::new()));
     }
 
     let mut used = BTreeSet::new();
     let (mut items, mut renamed) = (Vec::new(), Vec::new());
-    for column in &columns {
-        let own = without_number(&column.name);
-        let mut name = own.to_owned();
+    for (column, own) in columns.iter().zip(&names) {
+        let mut name = own.clone();
         let mut number = 0;
         while used.contains(&name) || number > 0 && written.contains(name.as_str()) {
             number += 1;
@@ -111,7 +119,7 @@ pub(crate) fn with_distinct_names(
         }
 
         if number > 0 {
-            renamed.push((own.to_owned(), name.clone()));
+            renamed.push((own.clone(), name.clone()));
         }
         items.push(Expr::Column(column.clone()).alias(&name));
         used.insert(name);

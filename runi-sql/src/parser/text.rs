@@ -9,6 +9,7 @@ use super::common_columns::merge_common_columns;
 use super::corrections::{apply_standard, correct_names};
 use super::dialect::RuniDialect;
 use super::grammar::prepare_tokens;
+use super::lambdas::{NameCase, rename_parameters, replace_lists_of_parameters};
 use super::named_windows::extend_windows;
 use super::nesting::{reject_long_chains, reject_many_copies};
 use super::resolve::{Relation, resolve_names};
@@ -129,8 +130,10 @@ impl<'a> SqlText<'a> {
         self.expect_end(&mut parser)?;
 
         unchain_calls(&mut expr);
+        rename_parameters(&mut expr, NameCase::Exact);
         apply_standard(&mut expr, &mut Expander::new(self))?;
         reject_many_copies(&expr, self)?;
+        replace_lists_of_parameters(&mut expr);
         Ok(expr)
     }
 
@@ -163,11 +166,13 @@ impl<'a> SqlText<'a> {
 
         let mut expander = Expander::new(self);
         unchain_calls(&mut query);
+        rename_parameters(&mut query, NameCase::Ignored);
         resolve_names(&mut query, views, &mut expander).map_err(|error| vec![*error])?;
         extend_windows(&mut query);
         correct_names(&mut query);
         apply_standard(&mut *query, &mut expander)?;
         reject_many_copies(query.as_ref(), self)?;
+        replace_lists_of_parameters(&mut query);
         merge_common_columns(&mut query, self)?;
         Ok(*query)
     }

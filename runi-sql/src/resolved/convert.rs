@@ -9,6 +9,7 @@ use crate::check::expr::plan_expr;
 use crate::check::query::coerce_types;
 use crate::engine::DataFusionEngine;
 use crate::messages::clean;
+use crate::parser::lambdas::with_written_parameters;
 use crate::parser::nesting::with_stack;
 use crate::rewrite::guarded::can_fail;
 use crate::rewrite::small_groups::suppress_small_groups;
@@ -395,7 +396,7 @@ impl ResolveScope<'_> {
             other => {
                 return Err(Unsupported::new(format!(
                     "the expression `{}`",
-                    other.human_display()
+                    with_written_parameters(&other.human_display().to_string())
                 )));
             }
         };

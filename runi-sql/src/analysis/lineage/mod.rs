@@ -47,6 +47,8 @@ pub(crate) struct PlanLineage {
     outer: Vec<(DFSchema, Vec<PlanColumn>)>,
     /// Columns of outer queries that a condition compares for equality, with the other side.
     outer_equals: Vec<(Column, PlanColumn)>,
+    /// The parameters of the enclosing lambdas, innermost last, each with the lineage of its list.
+    lambda_parameters: Vec<(String, PlanColumn)>,
     /// The names under which recursive queries read their own rows.
     work_tables: BTreeSet<String>,
     /// The subqueries that are traced already, by the address of their plan.
@@ -224,6 +226,7 @@ impl PlanLineage {
             .filter_map(|column| unnest.input.schema().maybe_index_of_column(column))
             .collect();
 
+        let how = Dependence::new(Influence::Transformation, MaskSet::CONTAINED);
         let column = |index: &usize| {
             // The other columns only repeat their values.
             let repeated = input.get(*index).filter(|_| !lists.contains(index));
@@ -232,7 +235,7 @@ impl PlanLineage {
                 ..PlanColumn::default()
             };
             match input.get(*index) {
-                Some(list) => column.add(list, Influence::Transformation),
+                Some(list) => column.add(list, how),
                 None => column.opaque = Some("`unnest` is not traced".to_owned()),
             }
             column

@@ -6,6 +6,7 @@ use crate::functions::bounded::CONCAT;
 use crate::functions::checked::{CHECKED, is_nonzero_literal};
 use crate::functions::durations::TO_INTERVAL;
 use crate::functions::interval_length::INTERVAL_LENGTH;
+use crate::functions::local_time::AT_TIME_ZONE;
 use crate::functions::registry::null_only_from_arguments;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -13,6 +14,7 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::{Expr, Operator as SqlOperator};
 use regex_syntax::hir::{Class, HirKind};
 use runi_model::sql::{MaskSet, OperatorKind};
+use std::ops::Range;
 
 /// Functions that are null only if all of their arguments are, or never.
 const NULL_ONLY_FROM_NULLS: &[&str] = &[
@@ -44,6 +46,64 @@ const NULL_WITHOUT_VALUES: &[&str] = &[
     "nth_value",
     "string_agg",
     "sum",
+];
+
+/// Functions that return their first argument in another form, or some of its items, fields or
+/// entries. The other arguments only select or arrange them.
+const CONTAIN_FIRST_ARGUMENT: &[&str] = &[
+    AT_TIME_ZONE,
+    "array_any_value",
+    "array_compact",
+    "array_distinct",
+    "array_element",
+    "array_except",
+    "array_max",
+    "array_min",
+    "array_pop_back",
+    "array_pop_front",
+    "array_remove",
+    "array_remove_n",
+    "array_repeat",
+    "array_reverse",
+    "array_slice",
+    "array_sort",
+    "arrow_cast",
+    "arrow_try_cast",
+    "cast_to_type",
+    "flatten",
+    "get_field",
+    "json",
+    "json_array_elements",
+    "json_extract",
+    "json_extract_string",
+    "json_keys",
+    "json_text",
+    "json_values",
+    "list_mode",
+    "map_entries",
+    "map_extract",
+    "map_keys",
+    "map_values",
+    "to_json",
+    "try_cast_to_type",
+    "try_json",
+    "with_metadata",
+];
+
+/// Functions whose result can contain any of their arguments, or the items of any of them.
+const CONTAIN_ALL_ARGUMENTS: &[&str] = &[
+    "array_append",
+    "array_concat",
+    "array_intersect",
+    "array_prepend",
+    "array_replace",
+    "array_replace_n",
+    "array_resize",
+    "array_to_string",
+    "array_union",
+    "arrays_zip",
+    "map",
+    "nanvl",
 ];
 
 /// The operator of an expression for its direct parts. In case of doubt, their values decide
@@ -228,6 +288,7 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
             .or(MaskSet::GENERALISE)
             .or(is_value)
             .or(MaskSet::EVERY),
+        Expr::TryCast(cast) if *cast.field.data_type() != DataType::Boolean => MaskSet::CONTAINED,
         Expr::BinaryExpr(binary) => match binary.op {
             // A ciphertext reveals its length, so concatenation does not preserve `encrypt`.
             SqlOperator::StringConcat => {
@@ -295,6 +356,18 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
             _ => MaskSet::NONE,
         },
         _ => MaskSet::NONE,
+    }
+}
+
+/// The positions of the arguments that the result of a function can contain, although no mask
+/// accepts it: see [`MaskSet::CONTAINED`].
+pub(super) fn contained_arguments(name: &str) -> Option<Range<usize>> {
+    match name {
+        // The first argument is only tested for null.
+        "nvl2" => Some(1..3),
+        _ if CONTAIN_FIRST_ARGUMENT.contains(&name) => Some(0..1),
+        _ if CONTAIN_ALL_ARGUMENTS.contains(&name) => Some(0..usize::MAX),
+        _ => None,
     }
 }
 
@@ -400,6 +473,7 @@ pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
             .or(MaskSet::VALUE)
             .or(MaskSet::ALONE),
         "array_agg" | "string_agg" => MaskSet::VALUE.or(MaskSet::ALONE),
+        "any_value" => MaskSet::CONTAINED,
         "avg" | "median" => MaskSet::GENERALISE.or(MaskSet::ENCRYPT),
         "sum" => MaskSet::ENCRYPT,
         _ => MaskSet::NONE,

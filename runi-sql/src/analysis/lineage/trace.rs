@@ -3,14 +3,16 @@
 use super::PlanLineage;
 use super::column::{LineageScopes, PlanColumn, SourceColumns, compose, find_column, merge};
 use super::operators::{
-    aggregate, compared_with_blank, makes_blank_null, masks_after, masks_after_aggregate,
-    null_with, operator, reads_other_rows, without_wrappers,
+    aggregate, compared_with_blank, contained_arguments, makes_blank_null, masks_after,
+    masks_after_aggregate, null_with, operator, reads_other_rows, without_wrappers,
 };
 use crate::analysis::nulls::is_not_null_literal;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Column;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::logical_expr::expr::{AggregateFunction, Case, WindowFunction};
+use datafusion::logical_expr::expr::{
+    AggregateFunction, Case, Lambda, ScalarFunction, WindowFunction,
+};
 use datafusion::logical_expr::{Expr, ExprSchemable, Subquery, WindowFunctionDefinition};
 use runi_model::sql::{Dependence, Influence, MaskSet, OperatorKind};
 use std::sync::Arc;
@@ -128,23 +130,34 @@ impl PlanLineage {
                 );
                 self.trace_membership(&comparison.subquery, scopes, how, into);
             }
-            // The value of a map decides which keys it has. The parts of a struct are always there.
+            // The parts of a struct are always there, whereas the value of a map decides which keys
+            // it has.
             Expr::ScalarFunction(function)
-                if function.name() == "get_field"
-                    && !function
-                        .args
-                        .first()
-                        .is_some_and(|of| is_struct(of, scopes)) =>
+                if !is_struct_field(function, scopes)
+                    && let Some(contained) = contained_arguments(function.name()) =>
             {
-                function.args.iter().for_each(|part| {
+                for (at, argument) in function.args.iter().enumerate() {
+                    let masks = contained_if(contained.contains(&at));
                     self.read(
-                        (OperatorKind::Condition, MaskSet::NONE),
-                        part,
+                        (OperatorKind::Condition, masks),
+                        argument,
                         scopes,
                         how,
                         into,
-                    )
-                });
+                    );
+                }
+            }
+            Expr::HigherOrderFunction(function)
+                if let [list, Expr::Lambda(lambda)] = function.args.as_slice() =>
+            {
+                let result = self.higher_order_lineage(function.name(), list, lambda, scopes);
+                into.add(&result, how);
+            }
+            Expr::LambdaVariable(variable) => {
+                let mut innermost_first = self.lambda_parameters.iter().rev();
+                if let Some((_, items)) = innermost_first.find(|(name, _)| *name == variable.name) {
+                    into.add(items, how);
+                }
             }
             // Casting a date or a string to a number exposes digits that are finer than the
             // coarsest generalization of the original type.
@@ -205,6 +218,33 @@ impl PlanLineage {
                 });
             }
         }
+    }
+
+    /// The lineage of a function that applies a lambda to the items of a list.
+    fn higher_order_lineage(
+        &mut self,
+        function: &str,
+        list: &Expr,
+        lambda: &Lambda,
+        scopes: LineageScopes<'_>,
+    ) -> PlanColumn {
+        let condition =
+            |is_contained| Dependence::new(Influence::Conditional, contained_if(is_contained));
+        let returns_items = matches!(function, "array_filter" | "array_first");
+        let returns_body = function == "array_transform";
+
+        let items = self.lineage_of(list, scopes, Influence::Identity);
+        let mut result = PlanColumn::default();
+        result.add(&items, condition(returns_items));
+
+        let outer_parameters = self.lambda_parameters.len();
+        for name in &lambda.params {
+            self.lambda_parameters.push((name.clone(), items.clone()));
+        }
+        self.trace_expr(&lambda.body, scopes, condition(returns_body), &mut result);
+        self.lambda_parameters.truncate(outer_parameters);
+
+        result
     }
 
     fn trace_case(
@@ -410,10 +450,23 @@ fn is_unchanged(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
         .is_some_and(|column| column.from.values().all(|how| how.masks.has(MaskSet::HASH)))
 }
 
+fn is_struct_field(function: &ScalarFunction, scopes: LineageScopes<'_>) -> bool {
+    let parent = function.args.first();
+    function.name() == "get_field" && parent.is_some_and(|parent| is_struct(parent, scopes))
+}
+
 fn is_struct(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
     scopes
         .iter()
         .any(|(schema, _)| matches!(expr.get_type(*schema), Ok(DataType::Struct(_))))
+}
+
+fn contained_if(is_contained: bool) -> MaskSet {
+    if is_contained {
+        MaskSet::CONTAINED
+    } else {
+        MaskSet::NONE
+    }
 }
 
 fn add_read(found: Option<&PlanColumn>, name: &str, how: Dependence, into: &mut PlanColumn) {

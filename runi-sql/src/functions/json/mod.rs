@@ -1,5 +1,5 @@
 //! Functions for the type `json`, with the names and the meaning that they have in DuckDB.
-//! `docs/json.md` describes them.
+//! `docs/reference/json.md` describes them.
 
 mod operators;
 mod path;

@@ -4,7 +4,7 @@
 //! privacy rules of its body. Otherwise write a `Kernel`: unless the registry lists it as total, the
 //! analyses assume that it can fail, and that it reveals its arguments.
 //!
-//! Then run the tests with `UPDATE=1` to regenerate `docs/functions.md`.
+//! Then run the tests with `UPDATE=1` to regenerate `docs/reference/functions.md`.
 
 pub(crate) mod dates;
 mod encodings;

@@ -5,11 +5,9 @@ use super::Resolver;
 use super::row_membership::TruthUse;
 use super::scope::{quoted, respell};
 use crate::parser::calls::call_with;
-use crate::parser::chaining::with_access;
 use crate::parser::template::{Rewritten, string};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, Ident, Query, Subscript, VisitMut, VisitorMut,
-    visit_expressions,
+    AccessExpr, BinaryOperator, Expr, Ident, Query, VisitMut, VisitorMut,
 };
 use runi_model::sql::SqlError;
 use std::ops::ControlFlow;
@@ -36,7 +34,6 @@ impl Resolver<'_, '_> {
             aliases,
             subqueries: 0,
             resolved: Vec::new(),
-            parameters: Vec::new(),
         };
         node.visit(&mut visitor).break_value().map_or(Ok(()), Err)
     }
@@ -119,13 +116,11 @@ struct ExprResolver<'v, 'r, 't> {
     subqueries: usize,
     /// The addresses of identifiers that are not columns: tables and fields in `t.items[1].name`.
     resolved: Vec<*const Expr>,
-    /// The parameters of the lambdas around the current node.
-    parameters: Vec<String>,
 }
 
 impl ExprResolver<'_, '_, '_> {
     fn identifier(&mut self, name: &mut Ident) -> Rewritten<Option<Expr>> {
-        if self.is_parameter(name) || self.resolver.column(name) {
+        if self.resolver.column(name) {
             return Ok(None);
         }
 
@@ -135,7 +130,6 @@ impl ExprResolver<'_, '_, '_> {
             Aliases::Values(values) => {
                 respell(name, values.iter().map(|(alias, _)| alias));
                 if let Some((_, value)) = values.iter().rfind(|(alias, _)| *alias == name.value) {
-                    self.reject_capture(name, value)?;
                     let value = self.resolver.expander.duplicate(value)?;
                     return Ok(Some(Expr::Nested(Box::new(value))));
                 }
@@ -151,29 +145,6 @@ impl ExprResolver<'_, '_, '_> {
                 .map(Some);
         }
         Ok(self.resolver.whole_row(name))
-    }
-
-    fn is_parameter(&self, name: &mut Ident) -> bool {
-        let mut innermost_first = self.parameters.iter().rev();
-        innermost_first.any(|parameter| respell(name, std::iter::once(parameter)))
-    }
-
-    /// In a lambda, the definition of an alias would read the parameter instead of a column of that name.
-    fn reject_capture(&self, alias: &Ident, definition: &Expr) -> Rewritten<()> {
-        let search = visit_expressions(definition, |part| match part {
-            Expr::Identifier(name) if self.parameters.contains(&name.value) => {
-                ControlFlow::Break(name.value.clone())
-            }
-            _ => ControlFlow::Continue(()),
-        });
-        let Some(name) = search.break_value() else {
-            return Ok(());
-        };
-
-        let message = format!("the parameter `{name}` hides a column that `{alias}` reads");
-        self.resolver
-            .expander
-            .reject(alias.span, message, "rename the parameter")
     }
 
     fn resolve(&mut self, expr: &mut Expr) -> Rewritten<()> {
@@ -192,21 +163,7 @@ impl ExprResolver<'_, '_, '_> {
                 let [first, second, ..] = parts.as_mut_slice() else {
                     return Ok(());
                 };
-                if !self.is_parameter(first) {
-                    self.resolver.qualified(first, second);
-                    return Ok(());
-                }
-
-                // The planner knows parameters only as plain names.
-                let parameter = Expr::Identifier(first.clone());
-                *expr = parts.iter().skip(1).fold(parameter, |value, field| {
-                    let index = string(&field.value);
-                    with_access(value, AccessExpr::Subscript(Subscript::Index { index }))
-                });
-            }
-            Expr::Lambda(lambda) => {
-                let outer = self.parameters.len().saturating_sub(lambda.params.len());
-                self.parameters.truncate(outer);
+                self.resolver.qualified(first, second);
             }
             Expr::InSubquery { .. } => self.resolver.row_membership(expr, TruthUse::Value)?,
             _ => {}
@@ -234,13 +191,6 @@ impl VisitorMut for ExprResolver<'_, '_, '_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
-        if self.subqueries == 0
-            && let Expr::Lambda(lambda) = expr
-        {
-            let names = lambda.params.iter().map(|it| it.name.value.clone());
-            self.parameters.extend(names);
-        }
-
         if self.subqueries == 0
             && let Expr::CompoundFieldAccess { root, access_chain } = expr
         {
