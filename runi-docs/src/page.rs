@@ -16,7 +16,7 @@ pub(crate) struct DocPage {
 /// A heading, with the text up to the next one.
 #[derive(Debug, Serialize)]
 pub struct DocSection {
-    /// The link target, such as `streams.md#sources`. A page's first section has no anchor.
+    /// The link target, such as `guides/streams.md#sources`. A page's first section has no anchor.
     pub address: String,
     /// The title of its page.
     pub page: String,
@@ -28,6 +28,9 @@ pub struct DocSection {
     pub(crate) level: usize,
     #[serde(skip)]
     pub(crate) anchor: String,
+    /// Whether its page is a decision record that later ones have replaced entirely.
+    #[serde(skip)]
+    pub(crate) is_superseded: bool,
     /// The byte offset in the page's Markdown.
     #[serde(skip)]
     start: usize,
@@ -60,6 +63,7 @@ pub(crate) fn parser(markdown: &str) -> Parser<'_> {
 
 impl DocPage {
     fn new(path: &'static str, markdown: String) -> Self {
+        let is_superseded = path.starts_with("adr/") && markdown.contains("\nStatus: superseded");
         let (mut sections, mut in_heading) = (Vec::<DocSection>::new(), false);
         for (event, range) in parser(&markdown).into_offset_iter() {
             match (event, sections.last_mut()) {
@@ -72,6 +76,7 @@ impl DocPage {
                         text,
                         level: level as usize,
                         anchor,
+                        is_superseded,
                         start: range.start,
                     });
                     in_heading = true;

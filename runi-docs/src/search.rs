@@ -4,7 +4,7 @@
 use crate::page::{DocSection, PAGES};
 use std::cmp::Reverse;
 
-/// The sections that contain all of the words, best match first.
+/// The sections that contain all of the words, best match first. Superseded decisions come last.
 #[must_use]
 pub fn search(words: &str) -> Vec<&'static DocSection> {
     let words = words.to_lowercase();
@@ -16,7 +16,7 @@ pub fn search(words: &str) -> Vec<&'static DocSection> {
     let mut found: Vec<_> = sections
         .filter_map(|section| Some((score(section, &stems)?, section)))
         .collect();
-    found.sort_by_key(|(score, _)| Reverse(*score));
+    found.sort_by_key(|(score, section)| (section.is_superseded, Reverse(*score)));
     found.into_iter().map(|(_, section)| section).collect()
 }
 
@@ -46,10 +46,15 @@ fn score(section: &DocSection, stems: &[&str]) -> Option<usize> {
 
 /// Ranks guides above pages about one error, rule or decision.
 pub(crate) fn weight(section: &DocSection) -> usize {
-    match section.address.split_inclusive(['/', '#']).next() {
-        Some("adr/") => 1,
-        Some("errors/" | "compatibility.md#") => 3,
-        _ if section.heading.starts_with("Error:") => 3,
-        _ => 6,
+    let address = &section.address;
+    if address.starts_with("adr/") {
+        1
+    } else if address.starts_with("errors/")
+        || address.starts_with("reference/compatibility.md#")
+        || section.heading.starts_with("Error:")
+    {
+        3
+    } else {
+        6
     }
 }

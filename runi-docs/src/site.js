@@ -25,6 +25,8 @@ function score([, page, heading, text, weight], stems) {
   return scores.includes(0) ? 0 : weight * scores.reduce((sum, score) => sum + score);
 }
 
+const isSuperseded = (section) => section[5];
+
 function hit([file, page, heading, text], stems) {
   const stem = stems.find((stem) => text.toLowerCase().includes(stem)) ?? "";
   const at = text.toLowerCase().indexOf(stem);
@@ -40,7 +42,8 @@ async function show(words) {
   if (stems.length) {
     await load();
     if (input.value !== words) return;
-    const found = window.sections.map((section) => [score(section, stems), section]).filter(([score]) => score).sort(([a], [b]) => b - a);
+    const found = window.sections.map((section) => [score(section, stems), section]).filter(([score]) => score);
+    found.sort(([a, first], [b, second]) => isSuperseded(first) - isSuperseded(second) || b - a);
     const title = found.length === 1 ? "1 section has these words" : `${found.length || "No"} sections have these words`;
     results.replaceChildren(element("h1", {}, title), element("ol", {}, ...found.slice(0, SHOWN).map(([, section]) => hit(section, stems))));
     scrollTo(0, 0);

@@ -52,7 +52,8 @@ fn sections() -> String {
                 section.page,
                 section.heading,
                 section.text,
-                weight(section)
+                weight(section),
+                section.is_superseded
             ])
         })
         .collect();
@@ -104,11 +105,11 @@ fn chapters() -> Vec<NavChapter> {
 fn render(page: &DocPage, chapters: &[NavChapter]) -> String {
     let top = top(page);
     let own = file_of(page.path);
-    // A page in a subdirectory is listed under that directory's index.
-    let listed = page.path.split_once('/').map_or_else(
-        || own.clone(),
-        |(directory, _)| format!("{directory}/{START}"),
-    );
+    // The navigation lists error codes and decisions only by their index.
+    let listed = match page.path.split_once('/') {
+        Some((directory @ ("errors" | "adr"), _)) => format!("{directory}/{START}"),
+        _ => own.clone(),
+    };
 
     let markup = html! {
         (DOCTYPE)

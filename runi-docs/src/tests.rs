@@ -68,19 +68,25 @@ fn all_links_work_and_all_pages_are_listed() {
         r#""word">$ runi run --verbose<"#,
         r#""text">+  large"#,
     ] {
-        assert!(site["tutorial.html"].contains(highlighted), "{highlighted}");
+        assert!(
+            site["tutorials/end-to-end.html"].contains(highlighted),
+            "{highlighted}"
+        );
     }
 }
 
 #[test]
 fn a_search_finds_the_guide_first() {
     for (words, address) in [
-        ("backups", "cluster.md#backups"),
-        ("Backfilling", "schedules.md#backfills"),
-        ("watermark idle", "streams.md#windows-and-the-watermark"),
-        ("upsert", "concepts.md#if-you-know-other-tools"),
+        ("backups", "guides/cluster.md#backups"),
+        ("Backfilling", "guides/schedules.md#backfills"),
+        (
+            "watermark idle",
+            "guides/streams.md#windows-and-the-watermark",
+        ),
+        ("upsert", "explanation/concepts.md#if-you-know-other-tools"),
         ("E0102", "errors/E0102.md"),
-        ("exit codes", "language.md#exit-codes"),
+        ("exit codes", "reference/cli-conventions.md#exit-codes"),
     ] {
         assert_eq!(search(words)[0].address, address, "{words}");
     }
@@ -88,16 +94,40 @@ fn a_search_finds_the_guide_first() {
 }
 
 #[test]
+fn superseded_decisions_come_last() {
+    let found = search("shuffle");
+    let is_superseded = |address: &str| {
+        let section = found.iter().find(|section| section.address == address);
+        section.unwrap().is_superseded
+    };
+    // Its title has the word, so its score is higher than that of other decisions.
+    assert!(is_superseded("adr/0098-no-custom-shuffle.md"));
+    assert!(!is_superseded(
+        "adr/0117-executors-in-slices.md#consequences"
+    ));
+    assert!(found.is_sorted_by_key(|section| section.is_superseded));
+
+    // A partly superseded decision keeps its rank.
+    let found = search("row pipeline own");
+    let partly = "adr/0002-own-row-pipeline.md";
+    assert!(
+        found
+            .iter()
+            .any(|section| section.address == partly && !section.is_superseded)
+    );
+}
+
+#[test]
 fn a_section_is_read_with_those_below_it() {
-    let text = read("cluster.md#when-something-fails").unwrap();
+    let text = read("guides/cluster.md#when-something-fails").unwrap();
     assert!(
         text.starts_with("## When something fails\n")
             && text.contains("### Full disks")
             && !text.contains("## Upgrades")
     );
-    assert!(read("cluster.md").unwrap().contains("## Upgrades"));
+    assert!(read("guides/cluster.md").unwrap().contains("## Upgrades"));
     assert_eq!(
-        (read("cluster.md#nothing"), read("../Cargo.toml")),
+        (read("guides/cluster.md#nothing"), read("../Cargo.toml")),
         (None, None)
     );
 }

@@ -1,4 +1,4 @@
-"""Follows `docs/tutorial.md` as a reader does.
+"""Follows the pages in `docs/tutorials` as a reader does.
 
 The first line of a block of code says what to do with it:
 
@@ -152,6 +152,17 @@ class Reader:
         self.terminals[name].wait(COMMAND_TIMEOUT_SECONDS)
         del self.terminals[name]
 
+    def read(self, page):
+        for heading, info, body, stopped in re.findall(
+            r"(?ms)^## ([^\n]*)|^```([^\n]*)\n(.*?)^```$|^<!-- stop (\w+) -->", page
+        ):
+            if heading:
+                print(heading, flush=True)
+            elif stopped:
+                self.stop(stopped)
+            else:
+                self.follow(info, body)
+
     def follow(self, info, body):
         language, *words = info.split()
         kind, _, value = "".join(words).partition("=")
@@ -214,6 +225,12 @@ def reader(runi, tmp_path, pytestconfig):
             os.killpg(process.pid, signal.SIGKILL)
 
 
+@pytest.mark.fast
+def test_quickstart(reader):
+    reader.read((DOCS / "tutorials/quickstart.md").read_text())
+    assert (reader.directory / "out/revenue.parquet").is_file()
+
+
 def test_tutorial(postgres, moto, reader):
     sql("create role postgres superuser login password 'secret'")
     ports = {"5432": postgres.port, "9000": moto.rsplit(":", 1)[1]}
@@ -221,15 +238,6 @@ def test_tutorial(postgres, moto, reader):
     text = re.sub(
         r"\b(" + "|".join(ports) + r")\b",
         lambda port: str(ports[port[0]]),
-        (DOCS / "tutorial.md").read_text(),
+        (DOCS / "tutorials/end-to-end.md").read_text(),
     )
-
-    for heading, info, body, stopped in re.findall(
-        r"(?ms)^## ([^\n]*)|^```([^\n]*)\n(.*?)^```$|^<!-- stop (\w+) -->", text
-    ):
-        if heading:
-            print(heading, flush=True)
-        elif stopped:
-            reader.stop(stopped)
-        else:
-            reader.follow(info, body)
+    reader.read(text)
