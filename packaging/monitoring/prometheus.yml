@@ -1,4 +1,4 @@
-# Lets Prometheus read a cluster. docs/telemetry.md explains where the two files come from.
+# Lets Prometheus read a cluster. docs/guides/telemetry.md explains where the two files come from.
 global:
   external_labels:
     # The address at which browsers reach the cluster. Alerts link to its dashboard.

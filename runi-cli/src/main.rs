@@ -24,7 +24,6 @@ mod progress;
 mod provider;
 mod recovery;
 mod render;
-mod resource_limits;
 mod shell;
 mod slice;
 mod status;
@@ -34,6 +33,7 @@ mod workspace;
 
 use error::Exit;
 use runi_connectors::adbc;
+use runi_embed::limits::{STACK_SIZE, raise_open_file_limit};
 use slice::SliceRequest;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -44,12 +44,8 @@ use std::sync::Arc;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The planner recurses as deeply as expressions nest. Runi limits the nesting, but the default
-/// stacks are too small for it. Only the used part of a stack takes memory.
-const STACK_SIZE: usize = 64 << 20;
-
 fn main() -> ExitCode {
-    resource_limits::raise_open_file_limit();
+    raise_open_file_limit();
 
     let first_argument = std::env::args_os().nth(1).unwrap_or_default();
     if first_argument == adbc::HOST_ARGUMENT {

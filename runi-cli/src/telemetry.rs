@@ -3,7 +3,6 @@
 
 use crate::render::text::plural;
 use crate::shell::Shell;
-use crate::workspace;
 use runi_catalog::local::ActiveRun;
 use runi_engine::run::InputProgress;
 use runi_lang::workspace::Workspace;
@@ -114,7 +113,7 @@ impl<'a> TelemetryExporter<'a> {
         shell: &'a Shell,
     ) -> Self {
         let settings = settings(shell);
-        let own = workspace::own_location(workspace).map(|own| EnvironmentOutputs {
+        let own = runi_embed::output_redirect(workspace).map(|own| EnvironmentOutputs {
             path: own.path,
             environment: own.environment,
         });

@@ -6,16 +6,15 @@ use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
-use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone};
+use runi_connectors::ConnectorSettings;
 use runi_connectors::adbc::DriverHost;
-use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
+use runi_embed::HostContext;
 use runi_engine::run::RunOptions;
-use runi_io::connector::{Connectors, OutputRedirect};
-use runi_io::secret::{SecretOrigin, SecretOrigins};
+use runi_io::connector::Connectors;
+use runi_io::secret::SecretOrigins;
 use runi_lang::workspace::{
-    CheckReport, Environment, MissingRequirements, OpenError, RunnableScenarios, SecretSource,
-    WorkingCopy, Workspace,
+    CheckReport, MissingRequirements, OpenError, RunnableScenarios, WorkingCopy, Workspace,
 };
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
@@ -108,7 +107,11 @@ pub(crate) fn select(
     shell: &Shell,
 ) -> Result<(Workspace, RunnableScenarios), CommandError> {
     let (workspace, mut report) = check(global)?;
-    let selected = workspace.runnable(&*engine(), &report, selectors, missing)?;
+    let mut selected = workspace.runnable(&*engine(), &report, selectors, missing)?;
+    // A cluster gives each scenario its own slice, and that includes materialized steps.
+    if let (Some(_), [slug]) = (&global.slice, selectors) {
+        keep_only(&mut selected.pipelines, slug);
+    }
 
     if !selected.is_ready() {
         report.diagnostics.clone_from(&selected.errors);
@@ -143,114 +146,60 @@ pub(crate) fn select(
     Ok((workspace, selected))
 }
 
+/// If a scenario has this slug or name, removes all others, such as its materialized steps.
+pub(crate) fn keep_only(pipelines: &mut Vec<Pipeline>, name: &str) {
+    let is_named = |pipeline: &Pipeline| pipeline.slug == name || pipeline.scenario == name;
+    if pipelines.iter().any(is_named) {
+        pipelines.retain(is_named);
+    }
+}
+
+/// What this process contributes to its runs.
+fn host_context(global: &GlobalArgs) -> HostContext {
+    match &global.slice {
+        // A slice cannot start programs, and its agent already survives its crash.
+        Some(slice) => HostContext {
+            secrets: slice.secrets.clone(),
+            driver_host: DriverHost::InProcess,
+        },
+        None => HostContext {
+            secrets: BTreeMap::new(),
+            driver_host: driver_host(),
+        },
+    }
+}
+
 /// Resolves secret references to their origins in the selected environment.
 pub(crate) fn secrets<'a>(
     global: &GlobalArgs,
     workspace: &Workspace,
     references: impl IntoIterator<Item = &'a String>,
 ) -> SecretOrigins {
-    let origin = |reference: &String| {
-        Some((
-            reference.clone(),
-            secret(global, workspace.environment(), reference)?,
-        ))
-    };
-    references.into_iter().filter_map(origin).collect()
+    host_context(global).secret_origins(workspace, references)
 }
 
-fn secret(global: &GlobalArgs, environment: &Environment, reference: &str) -> Option<SecretOrigin> {
-    if let Some(given) = global
-        .slice
-        .as_ref()
-        .and_then(|slice| slice.secrets.get(reference))
-    {
-        return Some(SecretOrigin::Given(given.clone()));
-    }
-    Some(match environment.secret(reference)? {
-        SecretSource::Env(name) => SecretOrigin::Variable(name),
-        SecretSource::File(path) => SecretOrigin::File(path.into()),
-        SecretSource::Generate => SecretOrigin::Generated,
-    })
-}
-
-/// The default options of a run in `root`, with the workspace's name and connectors, and the
-/// secrets that `pipelines` use.
+/// See [`HostContext::run_options`].
 pub(crate) fn run_options(
     global: &GlobalArgs,
     workspace: &Workspace,
     root: &Path,
     pipelines: &[Pipeline],
 ) -> RunOptions {
-    let connectors = connectors(global, workspace, root);
-    let slugs = workspace.scenarios().map(|(_, facts)| facts.slug.clone());
-
-    RunOptions {
-        scenarios: Some(Arc::new(slugs.collect())),
-        secrets: secrets(
-            global,
-            workspace,
-            pipelines.iter().flat_map(Pipeline::secrets),
-        ),
-        memory_limit: default_memory_limit(),
-        ..RunOptions::new(root, &workspace.manifest().name, connectors)
-    }
+    host_context(global).run_options(workspace, root, pipelines)
 }
 
 /// The connectors for the selected environment.
 pub(crate) fn connectors(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> Connectors {
-    let connectors = all_connectors(&connector_settings(global, workspace, root));
-    match own_location(workspace) {
-        Some(location) => connectors.with_outputs(location),
-        None => connectors,
-    }
+    host_context(global).connectors(workspace, root)
 }
 
-/// The environment's own output location, if it sets `outputs`.
-pub(crate) fn own_location(workspace: &Workspace) -> Option<OutputRedirect> {
-    let environment = workspace.environment();
-    environment.outputs.clone().map(|path| OutputRedirect {
-        path,
-        environment: environment.name.clone(),
-    })
-}
-
-/// The connections, plugins and secrets of the workspace's environment.
+/// The connections, plugins and secrets of the selected environment.
 pub(crate) fn connector_settings(
     global: &GlobalArgs,
     workspace: &Workspace,
     root: &Path,
 ) -> ConnectorSettings {
-    let environment = workspace.environment().clone();
-    let global = global.clone();
-
-    let mut connections = BTreeMap::new();
-    let mut schema_registries = BTreeMap::new();
-    for (name, connection) in environment.connections.clone() {
-        if let Some(url) = connection.registry {
-            let password = connection.registry_password;
-            schema_registries.insert(name.clone(), DatabaseLogin { url, password });
-        }
-        let (url, password) = (connection.url, connection.password);
-        connections.insert(name, DatabaseLogin { url, password });
-    }
-
-    ConnectorSettings {
-        root: root.to_path_buf(),
-        connections,
-        schema_registries,
-        stores: environment.stores.clone(),
-        plugins: environment
-            .plugins
-            .iter()
-            .map(|installed| Arc::clone(&installed.plugin))
-            .collect(),
-        // A slice cannot start programs, and its agent already survives its crash.
-        driver_host: match global.slice {
-            Some(_) => DriverHost::InProcess,
-            None => driver_host(),
-        },
-        secrets: Arc::new(move |reference| secret(&global, &environment, reference)),
-    }
+    host_context(global).connector_settings(workspace, root)
 }
 
 /// Loads ADBC drivers in child processes of this program.

@@ -21,6 +21,7 @@
 
 pub mod adbc;
 mod common;
+mod content;
 pub mod delta;
 mod http;
 #[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
@@ -33,6 +34,7 @@ mod registration;
 pub mod sql;
 
 pub use common::connections::DatabaseLogin;
+pub use content::describe_content;
 pub use registration::{
     ConnectorSettings, SecretResolver, all_connectors, file_connectors, file_connectors_with,
 };

@@ -44,8 +44,7 @@ impl ChangedItem {
     /// The scenarios and reusable steps of a file.
     pub(crate) fn all_in(feature: &FeatureFile) -> impl Iterator<Item = Self> {
         let scenarios = feature
-            .scenarios
-            .iter()
+            .units()
             .map(|scenario| Self::scenario(&scenario.name.value));
         scenarios.chain(feature.steps.iter().map(|step| Self {
             kind: ItemKind::Step,

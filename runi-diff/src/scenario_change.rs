@@ -132,8 +132,7 @@ fn with_scenario<T>(
         .find(|(_, facts)| facts.slug == wanted)?;
     let feature = workspace.feature(path)?;
     let scenario = feature
-        .scenarios
-        .iter()
+        .units()
         .find(|scenario| slug(&scenario.name.value) == wanted)?;
     Some(read(path, scenario))
 }

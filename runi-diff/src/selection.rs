@@ -611,7 +611,7 @@ impl FeatureLinks {
             return links;
         };
 
-        for scenario in &feature.scenarios {
+        for scenario in feature.units() {
             links.scenarios.insert(slug(&scenario.name.value));
             let paths = paths(scenario, environment);
             links.reads.extend(paths.read);

@@ -1,4 +1,4 @@
-//! Collects the parts of a scenario that a script or crate omits or cannot express.
+//! Collects the parts of a scenario that a script omits or cannot express.
 
 use crate::{EmitGap, EmitResult};
 use runi_model::contract::{Contract, DriftPolicy};
@@ -7,17 +7,14 @@ use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT, MASK};
 use runi_model::ir::{Pipeline, SourceOrigin};
 
 pub(crate) struct GapCollector<'a> {
-    /// `script` or `crate`.
-    target: &'static str,
     /// The diagnostic code and origin to report if the current construct is rejected.
     context: (&'static DiagnosticCode, &'a SourceOrigin),
     found: Vec<EmitGap>,
 }
 
 impl<'a> GapCollector<'a> {
-    pub(crate) fn new(target: &'static str, origin: &'a SourceOrigin) -> Self {
+    pub(crate) fn new(origin: &'a SourceOrigin) -> Self {
         Self {
-            target,
             context: (&INEXPRESSIBLE, origin),
             found: Vec::new(),
         }
@@ -40,7 +37,7 @@ impl<'a> GapCollector<'a> {
     }
 
     pub(crate) fn report_omission(&mut self, what: &str) {
-        self.warn(&LEFT_OUT, format!("the {} leaves out {what}", self.target));
+        self.warn(&LEFT_OUT, format!("the script leaves out {what}"));
     }
 
     pub(crate) fn report_omissions(&mut self, cases: &[(bool, &str)]) {
@@ -90,8 +87,8 @@ impl<'a> GapCollector<'a> {
             return Ok(self.found);
         };
         let message = format!(
-            "`{}` is not emitted, because the {} cannot express {what}",
-            pipeline.scenario, self.target
+            "`{}` is not emitted, because the script cannot express {what}",
+            pipeline.scenario
         );
         Err(EmitGap {
             code: self.context.0,

@@ -1,9 +1,10 @@
-//! Compiles pipelines to SQL or Rust that runs without Runi and produces the same rows.
+//! Exports pipelines as a SQL script or as a Rust crate.
 //!
-//! [`sql()`] writes one transactional script for DuckDB or PostgreSQL, and [`rust()`] writes a
-//! crate. A construct that the target cannot express exactly is never approximated: it is reported
+//! [`rust()`] writes a crate that runs a workspace on Runi's engine. [`sql()`] writes one
+//! transactional script for DuckDB or PostgreSQL, which produces the same rows without Runi. A
+//! construct that the database cannot express exactly is never approximated: it is reported
 //! as an [`EmitGap`], and its scenario is left out, along with those downstream of it.
-//! `docs/emit.md` lists what is supported.
+//! `docs/guides/emit-sql.md` lists what is supported.
 //!
 //! # Example
 //!
@@ -44,7 +45,7 @@ mod translate;
 
 pub use dialect::{DuckDbDialect, PostgresDialect, ScriptDialect};
 pub use runi_sql::resolved::Unsupported;
-pub use rust::{GeneratedCrate, rust};
+pub use rust::{RuniDependency, RuniSource, rust};
 
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::{DiagnosticCode, Severity};
@@ -69,7 +70,7 @@ fn reject(cases: &[(bool, &str)]) -> EmitResult<()> {
     }
 }
 
-/// Rejects a source that neither SQL nor Rust can express.
+/// Rejects a source that a script cannot express.
 fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
     reject(&[
         (
@@ -118,7 +119,7 @@ fn range_limit(
         .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
 }
 
-/// A construct that the generated script or crate omits. A gap with an error code means that the
+/// A construct that the generated script omits. A gap with an error code means that the
 /// whole scenario was rejected.
 #[derive(Debug, Clone)]
 pub struct EmitGap {
@@ -166,20 +167,18 @@ pub struct SqlScript {
 /// result of [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn ScriptDialect) -> SqlScript {
-    let (scenarios, gaps) = emit_in_dependency_order(pipelines, |pipeline| {
-        lower::lower(pipeline, pipelines, dialect)
-    });
+    let (scenarios, gaps) = lower_in_dependency_order(pipelines, dialect);
     SqlScript {
         text: script::write(&scenarios, &gaps, dialect),
         gaps,
     }
 }
 
-/// Emits pipelines in dependency order, and skips those downstream of a rejected one.
-fn emit_in_dependency_order<T>(
+/// Lowers pipelines in dependency order, and skips those downstream of a rejected one.
+fn lower_in_dependency_order(
     pipelines: &[Pipeline],
-    mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<EmitGap>), EmitGap>,
-) -> (Vec<T>, Vec<EmitGap>) {
+    dialect: &dyn ScriptDialect,
+) -> (Vec<lower::LoweredScenario>, Vec<EmitGap>) {
     let graph = ScenarioGraph::new(
         pipelines
             .iter()
@@ -212,7 +211,7 @@ fn emit_in_dependency_order<T>(
                     message,
                 })
             }
-            None => emit(pipeline),
+            None => lower::lower(pipeline, pipelines, dialect),
         };
 
         match lowered {

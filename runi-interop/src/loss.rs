@@ -2,12 +2,13 @@
 
 use runi_model::contract::Contract;
 use serde::Serialize;
+use std::fmt;
 
 /// Something that the target of an import or export cannot express.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ConversionLoss {
     /// The location, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or
-    /// `table.column`.
+    /// `table.column`. It is empty for the source as a whole.
     pub at: String,
     /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts
     /// have no unions".
@@ -23,6 +24,17 @@ impl ConversionLoss {
             at: at.into(),
             message: message.into(),
             line: None,
+        }
+    }
+}
+
+/// The location, if there is one, and the message.
+impl fmt::Display for ConversionLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.at.is_empty() {
+            f.write_str(&self.message)
+        } else {
+            write!(f, "{}: {}", self.at, self.message)
         }
     }
 }

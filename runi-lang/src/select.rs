@@ -11,6 +11,8 @@
 //! +trades+          both
 //! !trades+          removes the scenarios of any selector from the selection: `--exclude`
 //! ```
+//!
+//! A scenario includes its materialized steps. Each of them can also be selected by its own slug.
 
 use crate::check::ScenarioFacts;
 use runi_model::diagnostics::nearest;
@@ -129,6 +131,24 @@ impl ScenarioSelector {
     }
 }
 
+/// The indexes in `found`, and those of the parts that compute the materialized steps of these
+/// scenarios.
+fn with_parts(scenarios: &[&ScenarioFacts], found: impl IntoIterator<Item = usize>) -> Vec<usize> {
+    let mut found: BTreeSet<usize> = found.into_iter().collect();
+    let slugs: BTreeSet<&String> = found
+        .iter()
+        .filter_map(|index| Some(&scenarios.get(*index)?.slug))
+        .collect();
+
+    for (index, scenario) in scenarios.iter().enumerate() {
+        let whole = scenario.part_of.as_ref();
+        if whole.is_some_and(|slug| slugs.contains(slug)) {
+            found.insert(index);
+        }
+    }
+    found.into_iter().collect()
+}
+
 /// The selected scenarios as indexes into `scenarios`, upstream first.
 ///
 /// Unless a selector includes scenarios, all are selected. Exclusions apply last.
@@ -156,7 +176,7 @@ pub fn select(
             None => (text.as_str(), &mut selected),
         };
         let selector = ScenarioSelector::parse(text)?;
-        let found = selector.find(scenarios);
+        let found = with_parts(scenarios, selector.find(scenarios));
 
         if found.is_empty() {
             let near = match &selector.target {
@@ -177,7 +197,8 @@ pub fn select(
             matched.extend(graph.reachable(&found, Direction::Upstream));
         }
         if selector.downstream {
-            matched.extend(graph.reachable(&found, Direction::Downstream));
+            let downstream = graph.reachable(&found, Direction::Downstream);
+            matched.extend(with_parts(scenarios, downstream));
         }
         matched.extend(found);
     }

@@ -30,12 +30,13 @@
 //! | [`ir`] | checked scenarios, ready to run |
 //! | [`graph`], [`refresh`] | the dependency graph of scenarios; their shared datasets in a full refresh |
 //! | [`schedule`], [`interval`] | cron schedules and data intervals |
-//! | [`record`] | run results |
+//! | [`record`], [`content`] | run results; the stored content of outputs |
 //! | [`compatibility`] | the rules that classify changes as compatible or breaking |
 //! | [`diagnostic`], [`diagnostics`] | diagnostics and their renderers; the catalog of codes |
 //! | [`sql`], [`probe`] | the interfaces to the SQL engine and to existing data |
 
 pub mod compatibility;
+pub mod content;
 pub mod contract;
 pub mod data_diff;
 pub mod data_directory;

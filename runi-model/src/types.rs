@@ -91,6 +91,26 @@ impl DataType {
         self.has(|ty| matches!(ty, Self::Enum(_)))
     }
 
+    /// The type as SQL sees it, with `string` for each `enum(…)` in it.
+    #[must_use]
+    pub fn without_enums(&self) -> Self {
+        match self {
+            Self::Enum(_) => Self::String,
+            Self::List(item) => Self::List(Box::new(item.without_enums())),
+            Self::Map(key, value) => Self::Map(
+                Box::new(key.without_enums()),
+                Box::new(value.without_enums()),
+            ),
+            Self::Struct(fields) => Self::Struct(
+                fields
+                    .iter()
+                    .map(|(name, ty)| (name.clone(), ty.without_enums()))
+                    .collect(),
+            ),
+            other => other.clone(),
+        }
+    }
+
     /// Whether the type is or contains `json`.
     #[must_use]
     pub fn has_json(&self) -> bool {

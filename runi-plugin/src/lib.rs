@@ -25,7 +25,7 @@
 //! assert_eq!(error.problem, PluginFailure::NotAllowed);
 //! ```
 //!
-//! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes the protocol of
+//! `wit/plugin.wit` is the interface of components, and `docs/guides/plugins.md` describes the protocol of
 //! subprocesses.
 
 #[cfg_attr(not(feature = "wasm"), path = "component_disabled.rs")]

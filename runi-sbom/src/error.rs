@@ -151,9 +151,27 @@ pub enum VerifyError {
     #[error("a change since {since} is denied")]
     DeniedChange { since: String },
 
-    #[error("no signature here is about this file")]
-    UnsignedOutput,
+    /// With the kind of the output, such as `file`.
+    #[error("no signature here is about this {0}")]
+    UnsignedOutput(&'static str),
+    #[error("no trusted key has signed it; the last signed version is {last_signed}")]
+    UnsignedVersion { last_signed: u64 },
+    /// With its differences from the signed content.
+    #[error("it differs from what was signed: {}", summarize(.0))]
+    ChangedOutput(Vec<String>),
     /// The content is signed, but as the output at another path.
     #[error("this is the signed content of `{0}`")]
     MovedOutput(String),
+}
+
+/// Lists the first differences, and counts the others.
+fn summarize(differences: &[String]) -> String {
+    const SHOWN: usize = 5;
+
+    match differences.split_at_checked(SHOWN) {
+        Some((shown, others)) if !others.is_empty() => {
+            format!("{}; and {} more", shown.join("; "), others.len())
+        }
+        _ => differences.join("; "),
+    }
 }

@@ -54,7 +54,6 @@ mod rollback;
 mod statement;
 mod test_data;
 mod transfer;
-mod tree;
 mod unpack;
 mod verify;
 
@@ -72,11 +71,10 @@ pub use key_store::{
 pub use keys::{PublicKey, SigningKey};
 pub use layout::OciLayout;
 pub use oci::{Descriptor, Digest, InvalidDigest};
-pub use outputs::{SignedOutput, sign_outputs, verify_output};
+pub use outputs::{OutputContent, SignedOutput, sign_outputs, verify_output};
 pub use plans::{CompiledArtifact, check_plans};
 pub use reference::{ArtifactLocation, ArtifactReference, InvalidReference, VersionSelector};
 pub use rollback::{LastVersionError, check_rollback, record_last_version};
 pub use statement::{Attestation, AttestedChanges, Provenance, TestResults};
 pub use transfer::PendingUpload;
-pub use tree::ArtifactTree;
 pub use verify::{TrustPolicy, Verification, VerificationCheck, verify, verify_with_detached};

@@ -1,77 +1,86 @@
-//! Signed outputs: an attestation of the files that a run wrote, its inputs and its engine version.
+//! Signed outputs: an attestation of the content that a run published, its inputs and its engine
+//! version.
+//!
+//! The subject of a file has the hashes of its bytes, so that other tools can verify it. That of a
+//! directory or a table has the SHA-256 hash of its [`ContentManifest`]. The predicate repeats the
+//! manifests, but they only serve to explain a mismatch.
 
 use crate::bundle::{ArtifactSigner, SignatureBundle};
 use crate::error::{ArtifactError, VerifyError};
+use crate::layout::json;
+use crate::oci::Digest;
 use crate::statement::{Attestation, AttestationSubject};
 use crate::verify::{TrustPolicy, trusted};
+use runi_model::content::ContentManifest;
+use runi_model::ir::scheme;
 use runi_model::record::{FileRecord, RunRecord};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
+use std::io;
 use std::path::{Path, PathBuf};
 
 const PREDICATE: &str = "urn:runi:attestation:outputs:v1";
-/// The maximum size of a bundle in bytes.
-const MAX_BYTES: usize = 16 << 20;
+/// The key of the manifests in the predicate. The oldest bundles do not have it.
+const OUTPUTS: &str = "outputs";
+/// The maximum size of a bundle in bytes, which is enough for about 500,000 data files.
+const MAX_BYTES: usize = 256 << 20;
 
-/// The hex-encoded digests of a file, by algorithm.
-fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
-    let mut file = File::open(path).map_err(ArtifactError::io("read", path))?;
-    let mut sha256 = Sha256::new();
-    let mut blake3 = blake3::Hasher::new();
-    let mut buffer = vec![0; 1 << 20];
-    loop {
-        let length = file
-            .read(&mut buffer)
-            .map_err(ArtifactError::io("read", path))?;
-        let Some(part) = buffer.get(..length).filter(|part| !part.is_empty()) else {
-            break;
-        };
-        sha256.update(part);
-        blake3.update(part);
-    }
-    Ok(BTreeMap::from([
-        ("sha256".to_owned(), hex::encode(sha256.finalize())),
-        ("blake3".to_owned(), blake3.finalize().to_string()),
-    ]))
+/// An output and its content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputContent {
+    /// A URL, or a path that is absolute or relative to the workspace.
+    pub name: String,
+    pub manifest: ContentManifest,
 }
 
-/// Signs a run's output files, stores the bundle in `.runi`, and returns its path. `None` if no
-/// output is a local file.
+impl OutputContent {
+    /// The hex-encoded digests of its subject, by algorithm.
+    fn digests(&self) -> Result<BTreeMap<String, String>, ArtifactError> {
+        if let ContentManifest::File(hashes) = &self.manifest {
+            return Ok(BTreeMap::from([
+                ("sha256".to_owned(), hashes.sha256.clone()),
+                ("blake3".to_owned(), hashes.blake3.clone()),
+            ]));
+        }
+
+        let sha256 = Digest::of(&json(&self.manifest)?).hex().to_owned();
+        Ok(BTreeMap::from([("sha256".to_owned(), sha256)]))
+    }
+
+    /// Whether it is stored where a run in `root` has written the output `name`.
+    fn is_at(&self, root: &Path, name: &str) -> bool {
+        if scheme(&self.name).is_some() {
+            return self.name.trim_end_matches('/') == name.trim_end_matches('/');
+        }
+
+        let resolve = |name: &str| root.join(name).canonicalize().ok();
+        resolve(&self.name).is_some_and(|path| resolve(name) == Some(path))
+    }
+}
+
+/// Signs the `outputs` of a run, stores the bundle in `.runi`, and returns its path.
 ///
 /// # Errors
-/// When an output or the signature cannot be read or written, or when an output was changed since
-/// the run.
+/// When a table lacks one of its files, or the bundle cannot be signed or written.
 pub fn sign_outputs(
     root: &Path,
     record: &RunRecord,
+    outputs: &[OutputContent],
     signer: &ArtifactSigner,
-) -> Result<Option<PathBuf>, ArtifactError> {
+) -> Result<PathBuf, ArtifactError> {
     let mut subject = Vec::new();
-    for output in &record.outputs {
-        let path = root.join(&output.path);
-        if !path.is_file() {
-            continue;
+    for output in outputs {
+        let files = output.manifest.files();
+        if let Some(missing) = files.iter().find(|file| file.sha256.is_none()) {
+            let reason = format!("`{}` is missing", missing.path);
+            return Err(ArtifactError::damaged(&output.name, reason));
         }
 
-        let digest = digests(&path)?;
-        if digest.get("blake3").map(String::as_str)
-            != Some(output.digest.trim_start_matches("blake3:"))
-        {
-            return Err(ArtifactError::damaged(
-                &output.path,
-                "it was changed after the run",
-            ));
-        }
         subject.push(AttestationSubject {
-            name: output.path.clone(),
-            digest,
+            name: output.name.clone(),
+            digest: output.digests()?,
         });
-    }
-    if subject.is_empty() {
-        return Ok(None);
     }
 
     let inputs = |input: &FileRecord| {
@@ -90,6 +99,7 @@ pub fn sign_outputs(
         "artifact": record.artifact,
         "contracts": record.contracts,
         "inputs": record.inputs.iter().map(inputs).collect::<Vec<_>>(),
+        OUTPUTS: outputs,
     });
 
     let bundle = SignatureBundle::sign(&Attestation::new(subject, PREDICATE, predicate), signer)?;
@@ -99,8 +109,13 @@ pub fn sign_outputs(
         path: error.path,
         source: error.source,
     })?;
+    if bundle.as_json().len() > MAX_BYTES {
+        let why = "the outputs have too many files for one signature; compact them";
+        return Err(ArtifactError::io("write", &path)(io::Error::other(why)));
+    }
+
     runi_state::write_file(&path, bundle.as_json()).map_err(ArtifactError::io("write", &path))?;
-    Ok(Some(path))
+    Ok(path)
 }
 
 /// A verified output: the name of the trusted key, and the attested details of the run.
@@ -109,80 +124,123 @@ pub struct SignedOutput {
     pub key: String,
     /// The path that the run wrote.
     pub name: String,
+    /// Without the manifests.
     pub predicate: Value,
 }
 
-/// Looks for a trusted signature of `file` in `bundle`, or else among the runs in `root`. The inner
-/// result is the verdict.
+/// Looks for a trusted signature of `output` in `bundle`, or else among the runs in `root`. The
+/// inner result is the verdict.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// When a bundle cannot be read.
 pub fn verify_output(
-    file: &Path,
+    output: &OutputContent,
     bundle: Option<&Path>,
     root: &Path,
     trust: &TrustPolicy,
 ) -> Result<Result<SignedOutput, VerifyError>, ArtifactError> {
-    let digest = digests(file)?;
-    let bundles: Vec<PathBuf> = match bundle {
-        Some(path) => vec![path.to_owned()],
-        None => {
-            let runs = runi_state::readable_path(root, "runs").map(std::fs::read_dir);
-            let entries = runs
-                .into_iter()
-                .flatten()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path());
-            entries
-                .filter(|path| path.to_string_lossy().ends_with(".sigstore.json"))
-                .collect()
-        }
+    let digests = output.digests()?;
+    let found = &output.manifest;
+    let (bundles, is_given) = match bundle {
+        Some(path) => (vec![path.to_owned()], true),
+        None => (bundles_of_runs(root), false),
+    };
+    // Inside the workspace, the path must match too. A copy with its own bundle may have any name.
+    let may_be_copy = |signed: &ContentManifest| {
+        is_given && signed.kind() == found.kind() && !signed.files().is_empty()
     };
 
-    let bundle_is_given = bundle.is_some();
-    let mut reason = VerifyError::UnsignedOutput;
+    let (mut moved, mut untrusted) = (None, None);
+    let mut closest: Option<ContentManifest> = None;
     for path in bundles {
-        let (Some(directory), Some(name)) = (
-            path.parent(),
-            path.file_name().and_then(|name| name.to_str()),
-        ) else {
-            continue;
+        let (key, mut statement) = match trusted(&read_bundle(&path)?, trust) {
+            Ok((_, statement)) if statement.predicate_type != PREDICATE => continue,
+            Ok(signed) => signed,
+            Err(reason) => {
+                untrusted = Some(reason);
+                continue;
+            }
         };
-        let directory = if directory.as_os_str().is_empty() {
-            Path::new(".")
-        } else {
-            directory
-        };
-        let bytes = runi_state::read_file(directory, name, MAX_BYTES)
-            .map_err(ArtifactError::io("read", &path))?;
-        let bundle = SignatureBundle::from_json(bytes)?;
+        let signed_outputs = take_outputs(&mut statement.predicate);
 
-        match trusted(&bundle, trust) {
-            Ok((key, statement)) if statement.predicate_type == PREDICATE => match statement
-                .subject(&digest)
-            {
-                // Inside the workspace, the path must match too. A copy with its own bundle may
-                // have any name.
-                Some(name)
-                    if bundle_is_given
-                        || root.join(name).canonicalize().ok() == file.canonicalize().ok() =>
-                {
-                    let clock = trust
-                        .check_clock(statement.predicate.get("startedAt").and_then(Value::as_str));
-                    return Ok(clock.map(|_| SignedOutput {
-                        key,
-                        name: name.to_owned(),
-                        predicate: statement.predicate.clone(),
-                    }));
-                }
-                Some(name) => reason = VerifyError::MovedOutput(name.to_owned()),
-                None => {}
-            },
-            Ok(_) => {}
-            Err(found) => reason = found,
+        for name in statement.subjects_with(&digests) {
+            if !is_given && !output.is_at(root, &name) {
+                moved = Some(VerifyError::MovedOutput(name));
+                continue;
+            }
+
+            let predicate = statement.predicate;
+            let clock = trust.check_clock(predicate.get("startedAt").and_then(Value::as_str));
+            return Ok(clock.map(|_| SignedOutput {
+                key,
+                name,
+                predicate,
+            }));
         }
+
+        // Of equally similar manifests, the last one wins, so that of the newest run comes last.
+        closest = signed_outputs
+            .into_iter()
+            .filter(|signed| output.is_at(root, &signed.name) || may_be_copy(&signed.manifest))
+            .map(|signed| signed.manifest)
+            .chain(closest)
+            .max_by_key(|signed| similarity(found, signed));
     }
 
-    Ok(Err(reason))
+    let changed = closest.map(|signed| mismatch(found, &signed));
+    let reason = moved.or(changed).or(untrusted);
+    Ok(Err(
+        reason.unwrap_or(VerifyError::UnsignedOutput(found.kind()))
+    ))
+}
+
+/// The paths of the bundles in a workspace, newest first.
+fn bundles_of_runs(root: &Path) -> Vec<PathBuf> {
+    let runs = runi_state::readable_path(root, "runs").map(std::fs::read_dir);
+    let entries = runs.into_iter().flatten().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries
+        .map(|entry| entry.path())
+        .filter(|path| path.to_string_lossy().ends_with(".sigstore.json"))
+        .collect();
+
+    // Run IDs sort by time.
+    paths.sort_unstable();
+    paths.reverse();
+    paths
+}
+
+fn read_bundle(path: &Path) -> Result<SignatureBundle, ArtifactError> {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+
+    let bytes = runi_state::read_file(parent.unwrap_or(Path::new(".")), &name, MAX_BYTES)
+        .map_err(ArtifactError::io("read", path))?;
+    SignatureBundle::from_json(bytes)
+}
+
+/// Removes the manifests from a predicate.
+fn take_outputs(predicate: &mut Value) -> Vec<OutputContent> {
+    predicate
+        .as_object_mut()
+        .and_then(|fields| fields.remove(OUTPUTS))
+        .and_then(|outputs| serde_json::from_value(outputs).ok())
+        .unwrap_or_default()
+}
+
+/// Ranks the signed manifests that could explain why the `found` one is not signed: the same
+/// version of the same table is the best, and then the last signed version.
+fn similarity(found: &ContentManifest, signed: &ContentManifest) -> Option<(bool, u64)> {
+    let (found, signed) = found.table().zip(signed.table())?;
+    (found.id == signed.id).then_some((found.version == signed.version, signed.version))
+}
+
+fn mismatch(found: &ContentManifest, signed: &ContentManifest) -> VerifyError {
+    match found.table().zip(signed.table()) {
+        Some((found, signed)) if found.id == signed.id && found.version != signed.version => {
+            VerifyError::UnsignedVersion {
+                last_signed: signed.version,
+            }
+        }
+        _ => VerifyError::ChangedOutput(found.differences(signed)),
+    }
 }

@@ -1,7 +1,8 @@
 //! The compiled scenarios of an environment, as one layer. They are compressed, because they repeat
 //! schemas and contracts.
 
-use crate::{Artifact, ArtifactError, ArtifactTree, ContentsError};
+use crate::{Artifact, ArtifactError, ContentsError};
+use runi_lang::workspace::ArtifactTree;
 use runi_lang::workspace::{CheckReport, FileTree, MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;

@@ -72,12 +72,13 @@ impl Attestation {
         }
     }
 
-    /// The name of the subject with all of these digests.
-    pub(crate) fn subject(&self, digest: &BTreeMap<String, String>) -> Option<&str> {
-        let mut subjects = self.subject.iter().filter(|_| self.ty == TYPE);
-        subjects
-            .find(|subject| subject.digest == *digest)
-            .map(|subject| subject.name.as_str())
+    /// The names of the subjects with exactly these digests.
+    pub(crate) fn subjects_with(&self, digest: &BTreeMap<String, String>) -> Vec<String> {
+        self.subject
+            .iter()
+            .filter(|subject| self.ty == TYPE && subject.digest == *digest)
+            .map(|subject| subject.name.clone())
+            .collect()
     }
 
     /// Whether this is a statement about the manifest with this digest.

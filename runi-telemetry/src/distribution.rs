@@ -239,7 +239,7 @@ mod tests {
             assert_eq!(series[&format!("runi_distributed_{name}")], value);
         }
 
-        let documented = include_str!("../../docs/telemetry.md");
+        let documented = include_str!("../../docs/guides/telemetry.md");
         for name in series.keys() {
             assert!(documented.contains(name.split('{').next().unwrap()));
             assert!(!name.contains("executor-1"));

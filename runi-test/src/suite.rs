@@ -179,7 +179,7 @@ pub enum TestDefinition<'a> {
 #[derive(Clone, Copy)]
 pub struct TestSuite<'a> {
     pub workspace: &'a Workspace,
-    /// The pipelines of all its scenarios.
+    /// The pipelines of all its scenarios, as [`Workspace::uncut`] returns them.
     pub pipelines: &'a [Pipeline],
     pub engine: &'a dyn SqlEngine,
     pub root: &'a Path,

@@ -108,7 +108,8 @@ test("an unclosed quote or bracket does not reach the next item", () => {
 test("each line of the fixtures and the guides begins as what it is", () => {
   const files = ["fixtures", "templates"].flatMap((top) => fs.readdirSync(path.join(ROOT, top), { recursive: true }).map((file) => `${top}/${file}`));
   const samples = files.filter((file) => /\.(dsl|contract|herd)$/.test(file)).map((file) => [file, path.extname(file).slice(1), read(file)]);
-  for (const file of fs.readdirSync(path.join(ROOT, "docs")).filter((file) => file.endsWith(".md"))) {
+  const pages = fs.readdirSync(path.join(ROOT, "docs"), { recursive: true }).filter((file) => file.endsWith(".md"));
+  for (const file of pages.filter((file) => !/^(adr|errors)\b/.test(file))) {
     for (const [, kind, text] of read(`docs/${file}`).matchAll(/^```(dsl|contract|herd)\b.*\n([^]*?)^```/gm)) samples.push([file, kind, text]);
   }
   assert.ok(samples.length > 100);

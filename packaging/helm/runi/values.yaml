@@ -1,4 +1,4 @@
-# See docs/deployment.md, or run `runi docs deployment.md`.
+# See docs/guides/deployment.md, or run `runi docs guides/deployment.md`.
 
 image:
   # Required. An image built from packaging/Dockerfile.

@@ -33,7 +33,7 @@ Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 writ
 interrupted.
 
 Start with: runi init demo && runi -C demo run
-Learn more: runi docs tutorial.md")]
+Learn more: runi docs tutorials/quickstart.md")]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub global: GlobalArgs,

@@ -155,6 +155,7 @@ fn run_tests(
     }
 
     let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
+    let pipelines = workspace.uncut(&*workspace::engine(), pipelines);
     let suite = TestSuite {
         workspace,
         pipelines: &pipelines,

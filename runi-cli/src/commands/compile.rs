@@ -7,10 +7,10 @@ use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
 use crate::render::graph::PipelineDiagram;
 use crate::render::{dot, mermaid, plan};
-use crate::shell::{Shell, StatusTone};
+use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
-use runi_emit::{DuckDbDialect, PostgresDialect, ScriptDialect};
+use runi_emit::{DuckDbDialect, PostgresDialect, ScriptDialect, SqlScript};
 use runi_engine::run::{SerialStage, serial_stages};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
@@ -24,7 +24,7 @@ Examples:
   runi compile --distributed
   runi compile --emit mermaid > pipeline.mmd
   runi compile --emit sql --dialect duckdb > pipeline.sql
-  runi compile --emit rust --out pipelines")]
+  runi compile --emit rust --out pipelines --runi-source vendor/runi")]
 pub(crate) struct CompileArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]
@@ -44,7 +44,10 @@ pub(crate) struct CompileArgs {
     /// Directory for `--emit rust`
     #[arg(long, value_name = "DIRECTORY", required_if_eq("emit", "rust"))]
     pub out: Option<PathBuf>,
-    /// Interval to generate SQL or Rust for (default: the last complete one)
+    /// Checkout of Runi for the crate to depend on (default: the git tag of this release)
+    #[arg(long, value_name = "DIRECTORY")]
+    pub runi_source: Option<PathBuf>,
+    /// Interval to generate SQL for (default: the last complete one)
     #[arg(long, value_name = "TIME")]
     pub interval: Option<Interval>,
 }
@@ -65,7 +68,7 @@ pub(crate) enum EmitFormat {
     Json,
     /// A script that computes the same outputs in a database, without Runi
     Sql,
-    /// A crate that writes the same files, without Runi
+    /// A crate that embeds the workspace and Runi's engine
     Rust,
 }
 
@@ -74,6 +77,10 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    if let (EmitFormat::Rust, Some(out)) = (args.emit, &args.out) {
+        return emitted_crate::emit(out, args.runi_source.as_deref(), global, shell);
+    }
+
     let error_format = match args.emit {
         EmitFormat::Json => DataFormat::Json,
         _ => DataFormat::Human,
@@ -98,7 +105,9 @@ pub(super) fn exec(
         EmitFormat::Dot => shell.print(&dot::render(&graphs())),
         EmitFormat::Mermaid => shell.print(&mermaid::render(&graphs())),
         EmitFormat::Json => shell.print_json(&place(&pipelines, staging, args)?)?,
-        EmitFormat::Sql | EmitFormat::Rust => return translate(pipelines, args, global, shell),
+        EmitFormat::Sql => return print_sql(pipelines, args, shell),
+        // Clap requires `--out`, so this was handled above.
+        EmitFormat::Rust => {}
     }
     Ok(Exit::Ok)
 }
@@ -141,10 +150,9 @@ fn place<'a>(
     Ok(placed)
 }
 
-fn translate(
+fn print_sql(
     mut pipelines: Vec<Pipeline>,
     args: &CompileArgs,
-    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
@@ -175,28 +183,12 @@ fn translate(
         *pipeline = pipeline.during(interval);
     }
 
-    let (kind, gaps) = if let Some(directory) = &args.out {
-        let emitted = runi_emit::rust(&pipelines);
-        emitted_crate::write(&global.directory().join(directory), &emitted.files)?;
-        shell.status(
-            StatusTone::Good,
-            "Wrote",
-            &format!(
-                "the crate `{}`; its README.md says how to build and run it",
-                directory.display()
-            ),
-        );
-        ("crate", emitted.gaps)
-    } else {
-        let dialect: &dyn ScriptDialect = if args.dialect == Some(TargetDatabase::Postgres) {
-            &PostgresDialect
-        } else {
-            &DuckDbDialect
-        };
-        let script = runi_emit::sql(&pipelines, dialect);
-        shell.print_file(&script.text);
-        ("script", script.gaps)
+    let dialect: &dyn ScriptDialect = match args.dialect {
+        Some(TargetDatabase::Postgres) => &PostgresDialect,
+        _ => &DuckDbDialect,
     };
+    let SqlScript { text, gaps } = runi_emit::sql(&pipelines, dialect);
+    shell.print_file(&text);
 
     for gap in &gaps {
         if gap.is_rejection() {
@@ -210,7 +202,7 @@ fn translate(
         return Ok(Exit::Ok);
     };
     Err(
-        CommandError::problems(format!("the {kind} lacks some of the selected scenarios"))
+        CommandError::problems("the script lacks some of the selected scenarios")
             .explained(rejection.code.id),
     )
 }

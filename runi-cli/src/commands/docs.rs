@@ -17,7 +17,7 @@ use `runi dashboard`.
 Examples:
   runi docs
   runi docs late rows
-  runi docs cluster.md#backups
+  runi docs guides/cluster.md#backups
   runi docs --out site")]
 pub(crate) struct DocsArgs {
     /// Words to search for, or the address of a section to print

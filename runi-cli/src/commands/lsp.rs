@@ -105,9 +105,10 @@ fn test(
         ));
     }
 
+    let pipelines = workspace.uncut(&*engine, selected.pipelines);
     let suite = TestSuite {
         workspace: &workspace,
-        pipelines: &selected.pipelines,
+        pipelines: &pipelines,
         engine: &*engine,
         root: &workspace::root(global)?,
     };

@@ -46,7 +46,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let from = workspace::open(global)?;
-    let Some(source) = workspace::own_location(&from) else {
+    let Some(source) = runi_embed::output_redirect(&from) else {
         let message = format!(
             "the environment `{}` has no outputs of its own",
             from.environment().name

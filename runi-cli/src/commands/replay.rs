@@ -6,6 +6,7 @@ use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, StatusTone};
+use crate::workspace;
 use clap::Args;
 use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
@@ -122,7 +123,8 @@ pub(super) fn run_job(
     job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
     let action = request.action();
-    let (workspace, pipelines) = context.select(std::slice::from_ref(&request.scenario))?;
+    let (workspace, mut pipelines) = context.select(std::slice::from_ref(&request.scenario))?;
+    workspace::keep_only(&mut pipelines, &request.scenario);
     let [pipeline] = pipelines.as_slice() else {
         let selected = plural(pipelines.len() as u64, "scenario");
         return Err(

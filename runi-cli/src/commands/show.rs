@@ -72,9 +72,12 @@ pub(super) fn exec(
             (Some(scenario), step)
         });
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
-    let (workspace, pipelines) =
+    let (workspace, mut pipelines) =
         workspace::select_pipelines(global, &selectors, error_format, shell)?;
     let is_output = args.output || names_dataset(&pipelines, step);
+    if !is_output {
+        pipelines = workspace.uncut(&*workspace::engine(), pipelines);
+    }
     let (pipeline, at) = find(&pipelines, step, is_output)?;
 
     let interval = IntervalRange {

@@ -173,7 +173,7 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
         let workspace = workspace::open(global)?;
         let stores = workspace::connector_settings(global, &workspace, &root).object_stores();
         // An environment must not change the tables of another one.
-        let table = match workspace::own_location(&workspace) {
+        let table = match runi_embed::output_redirect(&workspace) {
             Some(location) => redirect_table(&location, &given, &root),
             None => given,
         };

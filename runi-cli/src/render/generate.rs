@@ -96,10 +96,7 @@ pub(crate) fn print_remarks(sources: &[(String, ImportedContracts)], shell: &She
             let line = loss
                 .line
                 .map_or_else(String::new, |line| format!(":{line}"));
-            shell.warn(&format!(
-                "not imported: {source}{line}: {}: {}",
-                loss.at, loss.message
-            ));
+            shell.warn(&format!("not imported: {source}{line}: {loss}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The commands in README.md and docs/review.md work, and their output is current.
+//! The commands in README.md and docs/guides/review.md work, and their output is current.
 
 use crate::support::{CommandResult, Space, git};
 use std::fs;
@@ -90,11 +90,11 @@ fn run(space: &Space, command: &str) -> CommandResult {
 #[test]
 fn every_command_for_clusters_exists() {
     let guide = [
-        "docs/cluster.md",
-        "docs/schedules.md",
-        "docs/autoscaling.md",
-        "docs/gitops.md",
-        "docs/evidence.md",
+        "docs/guides/cluster.md",
+        "docs/guides/schedules.md",
+        "docs/guides/autoscaling.md",
+        "docs/guides/gitops.md",
+        "docs/guides/evidence.md",
     ]
     .map(document)
     .concat();
@@ -122,7 +122,7 @@ fn every_command_for_clusters_exists() {
 
 #[test]
 fn every_command_of_the_guide_works() {
-    let guide = document("docs/review.md");
+    let guide = document("docs/guides/review.md");
     let commands: Vec<&str> = fences(&guide, "sh").into_iter().flatten().collect();
     assert!(commands.len() > 20, "{commands:?}");
     for command in commands {
@@ -146,27 +146,6 @@ fn every_command_of_the_guide_works() {
     }
 }
 
-#[test]
-fn the_daily_load_in_the_readme_works() {
-    let (readme, space) = (document("README.md"), Space::fixture("flights"));
-    space.write("features/daily.dsl", fences(&readme, "dsl")[0].join("\n"));
-    let shown: Vec<String> = fences(&readme, "sh")[0]
-        .iter()
-        .map(|command| run(&space, command).exits(0).stdout)
-        .collect();
-    assert!(
-        shown[2].contains("2013-01-01 to 2013-01-31"),
-        "{}",
-        shown[2]
-    );
-    let hours = space
-        .text("data/weather_2013_01.csv")
-        .lines()
-        .filter(|line| line.contains(",2013-01-"))
-        .count();
-    assert_eq!(space.table("out/weather").len(), hours);
-}
-
 /// Commit IDs and durations differ from run to run.
 fn stable(text: &str) -> Vec<String> {
     let text = regex::Regex::new(r"\b[0-9a-f]{12}\b")
@@ -179,27 +158,51 @@ fn stable(text: &str) -> Vec<String> {
         .collect()
 }
 
-#[test]
-fn the_review_in_the_readme_is_current() {
-    let readme = document("README.md");
-    let sessions = fences(&readme, "console");
-    assert!(!sessions.is_empty());
-    for session in sessions {
-        let (command, shown) = session.split_first().unwrap();
-        let done = run(&reviewed(), command.strip_prefix("$ ").unwrap());
-        let real = stable(&format!("{}{}", done.stdout, done.stderr));
-        let mut rest = real.iter();
-        for line in stable(&shown.join("\n"))
-            .iter()
-            .filter(|line| line.trim() != "…")
-        {
-            assert!(
-                rest.any(|real| real == line),
-                "README.md shows {line:?}, which is missing or at another place in\n{}",
-                real.join("\n")
-            );
-        }
+/// Runs the command on the first line of a session, which must print the other lines in order.
+#[track_caller]
+fn assert_session(space: &Space, session: &[&str], code: i32) {
+    let (command, shown) = session.split_first().unwrap();
+    let done = run(space, command.strip_prefix("$ ").unwrap()).exits(code);
+    let real = stable(&format!("{}{}", done.stdout, done.stderr));
+    let mut rest = real.iter();
+    for line in stable(&shown.join("\n"))
+        .iter()
+        .filter(|line| line.trim() != "…")
+    {
+        assert!(
+            rest.any(|real| real == line),
+            "README.md shows {line:?}, which is missing or at another place in\n{}",
+            real.join("\n")
+        );
     }
+}
+
+#[test]
+fn the_example_in_the_readme_is_current() {
+    let readme = document("README.md");
+    let contract = "contracts/order.contract";
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    for (language, path) in [
+        ("csv", "orders.csv"),
+        ("contract", contract),
+        ("dsl", "features/orders.dsl"),
+    ] {
+        let lines = fences(&readme, language)[0].join("\n");
+        space.write(path, format!("{lines}\n"));
+    }
+    let space = space.committed();
+    let sessions = fences(&readme, "console");
+    assert_eq!(sessions.len(), 4);
+    assert_session(&space, &sessions[0], 0);
+    assert_session(&space, &sessions[1], 0);
+
+    space.replace(contract, " @mask(hash)", "");
+    assert_session(&space, &sessions[2], 1);
+
+    space.replace(contract, "@pii(email)", "@pii(email) @mask(hash)");
+    space.replace(contract, "min=0", "min=10");
+    assert_session(&space, &sessions[3], 1);
 }
 
 /// Blocks without a language contain shell commands or their output.
@@ -257,7 +260,7 @@ fn every_command_of_the_readme_works() {
 
 #[test]
 fn a_change_accepted_as_in_the_guide_passes() {
-    let guide = document("docs/review.md");
+    let guide = document("docs/guides/review.md");
     let accept = guide
         .lines()
         .find(|line| line.starts_with("@accept("))
@@ -274,7 +277,7 @@ fn a_change_accepted_as_in_the_guide_passes() {
 
 #[test]
 fn the_workflow_in_the_guide_matches_the_template() {
-    let guide = document("docs/review.md");
+    let guide = document("docs/guides/review.md");
     let template = document("templates/default/.github/workflows/runi.yml");
     let template: Vec<&str> = template.lines().collect();
     for line in fences(&guide, "yaml").into_iter().flatten() {
@@ -323,13 +326,13 @@ fn the_documentation_is_in_the_program() {
     space
         .runi(&["docs", "backups"])
         .exits(0)
-        .stdout_has(&["Clusters › Backups", "runi docs cluster.md#backups"]);
+        .stdout_has(&["Clusters › Backups", "runi docs guides/cluster.md#backups"]);
     space
-        .runi(&["docs", "cluster.md#backups"])
+        .runi(&["docs", "guides/cluster.md#backups"])
         .exits(0)
         .stdout_has(&["runi cluster restore"]);
     space.runi(&["docs", "xylophone"]).exits(1);
-    space.runi(&["docs", "cluster.md#backup"]).exits(2);
+    space.runi(&["docs", "guides/cluster.md#backup"]).exits(2);
     space
         .runi(&["help", "docs"])
         .exits(0)

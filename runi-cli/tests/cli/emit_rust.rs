@@ -1,87 +1,100 @@
 //! `runi compile --emit rust`. `tests/oracles/emit` builds the crates, and runs them.
 
 use crate::support::Space;
+use std::path::Path;
 
 const ROWS: &str = "id,name\n1,Ann\n";
-const EMIT: [&str; 5] = ["compile", "--emit", "rust", "--out", "crate"];
-const MODULE: &str = "crate/src/scenarios/copy_rows.rs";
+const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const MAIN: &str = "crate/src/main.rs";
+const EMIT: [&str; 7] = emit_to("crate");
 
-#[test]
-fn a_scenario_whose_mask_cannot_be_expressed_is_rejected_and_listed() {
-    let space = Space::rows(ROWS);
-    space.runi(&EMIT).exits(0);
-    assert!(space.text(MODULE).contains("out/rows.csv"));
-    assert!(
-        !space.text("crate/Cargo.toml").contains("runi")
-            && !space.text("crate/Cargo.lock").contains("\"runi-")
-    );
-
-    let sink = (
-        "path=\"out/rows.csv\"",
-        "path=\"out/rows.csv\", contract=Row",
-    );
-    let masked = Space::rows_with(
-        ROWS,
-        &[
-            ("name  string", "name  string @pii(name) @mask(encrypt)"),
-            sink,
-        ],
-    );
-    let out = space.path("crate").display().to_string();
-    masked
-        .runi(&["compile", "--emit", "rust", "--out", &out])
-        .exits(1)
-        .stderr_has(&["error[E1702]", "the mask `encrypt` of `name`"]);
-    assert!(!space.exists(MODULE));
-    assert!(space.text("crate/README.md").contains("error[E1702]"));
+const fn emit_to(out: &str) -> [&str; 7] {
+    [
+        "compile",
+        "--emit",
+        "rust",
+        "--runi-source",
+        CHECKOUT,
+        "--out",
+        out,
+    ]
 }
 
 #[test]
-fn a_subquery_that_datafusion_would_decorrelate_incorrectly_is_rejected() {
-    let filtered_by = |subquery: &str| {
-        let step = format!(
-            "as rows\n  @step(name=Matched)\n    @do select * from rows a where exists ({subquery})"
+fn the_crate_embeds_the_code_of_the_workspace_but_no_data() {
+    let space = Space::rows(ROWS);
+    space.runi(&EMIT).exits(0);
+
+    let list = space.text("crate/src/workspace.rs");
+    for path in ["Runi.toml", "contracts/row.contract", "features/copy.dsl"] {
+        assert!(list.contains(&format!("(\"{path}\", ")), "{list}");
+        assert_eq!(
+            space.text(&format!("crate/workspace/{path}")),
+            space.text(path)
         );
-        Space::rows_with(ROWS, &[("as rows", step.as_str())])
-    };
-
-    filtered_by("select 1 from rows b where b.name = a.name")
-        .runi(&EMIT)
-        .exits(0);
-
-    for subquery in [
-        "select 1 from rows b join rows c on c.id = b.id where b.name = a.name",
-        "select 1 from rows b left join rows c on c.name = a.name where c.id is null",
-        "select 1 from (select id from rows b where b.name = a.name) c where c.id > 0",
-    ] {
-        filtered_by(subquery)
-            .runi(&EMIT)
-            .exits(1)
-            .stderr_has(&["error[E1701]", "this column of an outer query"]);
     }
+    assert!(!space.exists("crate/workspace/data"));
+
+    let manifest: toml::Table = space.text("crate/Cargo.toml").parse().unwrap();
+    let library = manifest["dependencies"]["runi-embed"]["path"].as_str();
+    assert!(Path::new(library.unwrap()).join("src/lib.rs").is_file());
+
+    // The copies are not a part of the workspace, and a removed file leaves the crate.
+    space.write("contracts/other.contract", "Contract: Other\n  id int64\n");
+    space.runi(&EMIT).exits(0);
+    assert!(space.exists("crate/workspace/contracts/other.contract"));
+    std::fs::remove_file(space.path("contracts/other.contract")).unwrap();
+    space.runi(&EMIT).exits(0);
+    assert!(!space.exists("crate/workspace/contracts/other.contract"));
+    space.runi(&["check", "--deny-warnings"]).exits(0);
+}
+
+#[test]
+fn nothing_is_written_without_a_valid_workspace_and_runi_source() {
+    let space = Space::rows(ROWS);
+    let emit = ["compile", "--emit", "rust", "--out", "crate"];
+    space
+        .runi(&[&emit[..], &["--runi-source", "data"]].concat())
+        .exits(2)
+        .stderr_has(&["runi-embed", "--runi-source"]);
+    if runi_model::release::REPOSITORY.is_none() {
+        space.runi(&emit).exits(2).stderr_has(&["--runi-source"]);
+    }
+
+    // The program takes these when it runs.
+    for flags in [&["copy-rows"][..], &["--env", "dev"], &["--var", "a=1"]] {
+        space
+            .runi(&[&EMIT[..], flags].concat())
+            .exits(2)
+            .stderr_has(&["has no effect"]);
+    }
+
+    space.replace("features/copy.dsl", "contract=Row", "contract=Missing");
+    space.runi(&EMIT).exits(1).stderr_has(&["Missing"]);
+    assert!(!space.exists("crate"));
 }
 
 #[test]
 fn files_of_others_are_never_replaced() {
     let space = Space::rows(ROWS);
     space
-        .runi(&["compile", "--emit", "rust", "--out", "data"])
+        .runi(&emit_to("data"))
         .exits(2)
         .stderr_has(&["files that Runi did not generate"]);
     assert!(!space.exists("data/Cargo.toml"));
     space
-        .runi(&["compile", "--emit", "rust", "--out", "Runi.toml"])
+        .runi(&emit_to("Runi.toml"))
         .exits(2)
         .stderr_has(&["is a file"]);
 
     space.runi(&EMIT).exits(0);
     space.runi(&EMIT).exits(0);
-    space.write(MODULE, "// mine");
+    space.write(MAIN, "// mine");
     space
         .runi(&EMIT)
         .exits(2)
-        .stderr_has(&["`src/scenarios/copy_rows.rs` was modified"]);
-    assert_eq!(space.text(MODULE), "// mine");
+        .stderr_has(&["`src/main.rs` was modified"]);
+    assert_eq!(space.text(MAIN), "// mine");
 }
 
 #[test]

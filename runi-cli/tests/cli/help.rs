@@ -109,7 +109,7 @@ fn the_reference_of_commands_is_current() {
             text.trim_end_matches("Options:").trim_end()
         );
     }
-    assert_current("docs/commands.md", &page);
+    assert_current("docs/reference/commands.md", &page);
 }
 
 /// The examples of a help text.
@@ -262,6 +262,9 @@ fn every_example_runs() {
         if example.starts_with("runi import dbt") {
             space.write("jaffle_shop/dbt_project.yml", "name: jaffle_shop\n");
             space.write("jaffle_shop/target/manifest.json", DBT_MANIFEST);
+        }
+        if example.contains("--runi-source") {
+            space.write("vendor/runi/runi-embed/Cargo.toml", "");
         }
         if example.contains("--from data/") {
             space.write("data/orders.csv", made.bytes("data/orders.csv"));

@@ -194,14 +194,9 @@ fn a_replay_keeps_strings_and_numbers_apart() {
 }
 
 #[test]
-fn json_cannot_be_emitted() {
-    for target in [
-        &["sql", "--dialect", "duckdb"][..],
-        &["rust", "--out", "made"],
-    ] {
-        events("value json", &[SOURCE, SINKS])
-            .runi(&[&["compile", "--emit"], target].concat())
-            .exits(1)
-            .stderr_has(&["the type `json`"]);
-    }
+fn json_cannot_be_emitted_as_sql() {
+    events("value json", &[SOURCE, SINKS])
+        .runi(&["compile", "--emit", "sql", "--dialect", "duckdb"])
+        .exits(1)
+        .stderr_has(&["the type `json`"]);
 }

@@ -47,6 +47,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "runi-embed",
+        &[
+            "runi-model",
+            "runi-io",
+            "runi-formats",
+            "runi-connectors",
+            "runi-plugin",
+            "runi-sql",
+            "runi-lang",
+            "runi-engine",
+        ],
+    ),
+    (
         "runi-interop",
         &[
             "runi-model",
@@ -150,6 +163,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "runi-plugin",
             "runi-engine",
             "runi-interop",
+            "runi-embed",
             "runi-emit",
             "runi-test",
             "runi-lsp",

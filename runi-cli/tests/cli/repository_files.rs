@@ -349,6 +349,20 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
         .filter_map(|rest| rest.split(')').next())
 }
 
+/// Resolves a path that is relative to a document. `None` if it leaves the repository.
+fn resolve(document: &str, path: &str) -> Option<String> {
+    let mut parts: Vec<&str> = document.split('/').collect();
+    parts.pop();
+    for part in path.split('/') {
+        if part == ".." {
+            parts.pop()?;
+        } else {
+            parts.push(part);
+        }
+    }
+    Some(parts.join("/"))
+}
+
 #[test]
 fn paths_and_links_in_documents_exist() {
     let all = files();
@@ -377,28 +391,22 @@ fn paths_and_links_in_documents_exist() {
         for (at, line) in text.lines().enumerate() {
             let mut problem = |what: &str| problems.push(format!("{name}:{}: {what}", at + 1));
             fenced ^= line.trim_start().starts_with("```");
-            for outside in [" /home/", "`/home/", "/root/", "`/work/", "/tmp/", "../.."] {
+            for outside in [" /home/", "`/home/", "/root/", "`/work/", "/tmp/"] {
                 if line.contains(outside) {
                     problem(&format!("`{outside}` is outside"));
+                }
+            }
+            for path in line.split(|c: char| !c.is_alphanumeric() && !"./_-".contains(c)) {
+                if path.contains("../..") && resolve(&name, path).is_none() {
+                    problem(&format!("`{path}` is outside"));
                 }
             }
             if fenced {
                 continue;
             }
-            for link in
-                links(line).filter(|link| !link.contains("://") && !link.starts_with(['#', 'm']))
-            {
+            for link in links(line).filter(|link| !link.contains(':') && !link.starts_with('#')) {
                 let target = link.split('#').next().unwrap_or(link);
-                let beside = name
-                    .rsplit_once('/')
-                    .map_or(target.to_owned(), |(dir, _)| format!("{dir}/{target}"));
-                let beside = match beside.split_once("/../") {
-                    Some((before, after)) => before
-                        .rsplit_once('/')
-                        .map_or(after.to_owned(), |(up, _)| format!("{up}/{after}")),
-                    None => beside,
-                };
-                if !exists(&beside) {
+                if !resolve(&name, target).is_some_and(|path| exists(&path)) {
                     problem(&format!("the link `{link}` leads nowhere"));
                 }
             }
@@ -415,6 +423,32 @@ fn paths_and_links_in_documents_exist() {
         }
     }
     assert_none(&problems);
+}
+
+/// The last cell of a table row has paths, each followed by the names of tests in that file.
+#[test]
+fn the_capabilities_page_names_only_existing_tests() {
+    let page = fs::read_to_string(root().join("docs/reference/capabilities.md")).unwrap();
+
+    let mut names = BTreeSet::new();
+    let mut problems = Vec::new();
+    for cell in page.lines().filter_map(|line| line.rsplit('|').nth(1)) {
+        let (mut path, mut text) = ("", String::new());
+        for span in cell.split('`').skip(1).step_by(2) {
+            if span.contains('/') {
+                path = span;
+                text = fs::read_to_string(root().join(path)).unwrap_or_default();
+                continue;
+            }
+            let keyword = if path.ends_with(".py") { "def" } else { "fn" };
+            if !text.contains(&format!("{keyword} {span}(")) {
+                problems.push(format!("there is no test `{span}` in `{path}`"));
+            }
+            names.insert(span);
+        }
+    }
+    assert_none(&problems);
+    assert!(names.len() > 80, "found only {} tests", names.len());
 }
 
 #[test]

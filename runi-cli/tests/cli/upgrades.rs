@@ -1,4 +1,4 @@
-//! This version goes on with the files that earlier ones have written, as `docs/upgrades.md`
+//! This version goes on with the files that earlier ones have written, as `docs/reference/upgrades.md`
 //! promises.
 
 use crate::support::{CommandResult, Space};

@@ -226,7 +226,7 @@ fn named(text: &str, prefix: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_input_is_used_and_explained() {
-    let guide = fs::read_to_string(root().join("docs/review.md")).unwrap();
+    let guide = fs::read_to_string(root().join("docs/guides/review.md")).unwrap();
     for (path, file) in actions() {
         let text = fs::read_to_string(root().join(&path)).unwrap();
         let inputs: BTreeSet<String> = file["inputs"]
@@ -245,7 +245,7 @@ fn every_input_is_used_and_explained() {
         for name in inputs.iter().chain(&outputs) {
             assert!(
                 guide.contains(&format!("| `{name}` |")),
-                "docs/review.md has no row for `{name}`"
+                "docs/guides/review.md has no row for `{name}`"
             );
         }
         for given in workflows()

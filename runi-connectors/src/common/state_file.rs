@@ -41,7 +41,8 @@ mod witness;
 
 pub(crate) use commit::{StateCommit, StateWriter};
 pub(crate) use files::{
-    FileCommit, FileLoad, FileTarget, NewFile, RowCommit, count_rows, load, load_for, read_state,
+    FileCommit, FileLoad, FileTarget, NewFile, RowCommit, count_rows, has_written_files, load,
+    load_for, read_state,
 };
 pub(crate) use intervals::{
     count_interval_rows, lacks_nested_output, load_intervals, record_erasure, shared_directory,
@@ -176,7 +177,7 @@ impl StateDocument {
 }
 
 /// Joins a name to a local path or to a URL, whose separator is `/` on every system.
-fn child(directory: &Path, name: impl AsRef<OsStr>) -> PathBuf {
+pub(crate) fn child(directory: &Path, name: impl AsRef<OsStr>) -> PathBuf {
     let name = name.as_ref();
     match remote_address(directory) {
         Some(address) => format!("{}/{}", address.trim_end_matches('/'), name.display()).into(),
@@ -185,7 +186,7 @@ fn child(directory: &Path, name: impl AsRef<OsStr>) -> PathBuf {
 }
 
 /// Where a sink with this path writes. Unlike the sink, this creates no directories.
-fn locate(root: &Path, path: &str) -> PathBuf {
+pub(crate) fn locate(root: &Path, path: &str) -> PathBuf {
     if remote_address(Path::new(path)).is_some() {
         return path.trim_end_matches('/').into();
     }

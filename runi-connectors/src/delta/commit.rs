@@ -42,6 +42,9 @@ pub(super) const COMMIT_ID: &str = "runi.commit";
 /// The key of the run's ID in the `commitInfo` action. Maintenance has none.
 pub(super) const RUN_ID: &str = "runi.run";
 
+/// The key of the run's ID in the `commitInfo` action of the compaction that follows its batch.
+pub(super) const AFTER_RUN: &str = "runi.afterRun";
+
 /// Files by their path in the table, with the deletion vectors that they had when they were read.
 pub(super) type RemovedFiles = BTreeMap<String, Option<DeletionVectorDescriptor>>;
 

@@ -1,6 +1,6 @@
 //! Compacts the small files of a table, and drops their deleted rows.
 
-use super::commit::{CommitPurpose, DeltaChange};
+use super::commit::{AFTER_RUN, CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
 use super::maintenance::ExistingTable;
 use super::old_files::{ListedFile, OldFile, RowSubset, list, removed};
@@ -163,7 +163,7 @@ impl PendingCompaction for Compaction {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    fn commit(mut self: Box<Self>) -> Result<(), StorageError> {
+    fn commit(mut self: Box<Self>, run_id: &str) -> Result<(), StorageError> {
         let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else {
             return Ok(());
         };
@@ -199,6 +199,8 @@ impl PendingCompaction for Compaction {
         change.files = files;
         change.removed = removed(self.groups.iter().flatten());
         change.is_stream = true;
+        let notes = &mut change.table.notes;
+        notes.insert(AFTER_RUN.to_owned(), run_id.into());
         self.table.commit(change, staging, || Ok(()))
     }
 }

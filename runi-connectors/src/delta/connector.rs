@@ -6,15 +6,16 @@ use super::log::{io_error, message};
 use super::maintenance::ExistingTable;
 use super::old_files::list;
 use super::step::TableStep;
-use super::{ACCESS, sink, tasks};
+use super::{ACCESS, content, sink, tasks};
 use crate::common::staging::{StagingArea, remote_staging};
-use crate::common::state_file::{self, StateCommit, count_interval_rows, load_intervals};
+use crate::common::state_file::{self, StateCommit, count_interval_rows, load_intervals, locate};
 use crate::object::ObjectStores;
 use deltalake_core::DeltaTableError;
 use runi_io::StorageError;
 use runi_io::connector::{
-    ColumnRewrite, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
-    ErasureSpec, PendingCompaction, StateStore, StateTarget, TableMaintenance,
+    ColumnRewrite, Connector, ContentDescriber, DeliveryGuarantee, Eraser, ErasureFilter,
+    ErasureMatches, ErasureSpec, PendingCompaction, PublishedContent, RunOutput, StateStore,
+    StateTarget, TableMaintenance,
 };
 use runi_io::dataset::{DatasetSpec, RowIntegrity, StoredDataset};
 use runi_io::path::{is_directory, table_directory};
@@ -26,6 +27,7 @@ use runi_io::sink::{
 use runi_io::source::{
     CursorColumn, DataFile, OpenSource, ReadOptions, Source, SourceSpec, SourceStatus,
 };
+use runi_model::content::ContentManifest;
 use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat, is_interval_template};
 use runi_model::record::NotWritten;
@@ -70,6 +72,7 @@ impl From<DeltaConnector> for Connector {
         .with_state(inner.clone())
         .with_eraser(inner.clone())
         .with_maintenance(inner.clone())
+        .with_describer(inner.clone())
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }
@@ -321,6 +324,28 @@ impl TableMaintenance for DeltaConnector {
         let table = self.open_table(target, interrupt)?;
         let rewritten = table.rewrite_columns(dataset, columns);
         rewritten.map_err(|error| table.failed(error))
+    }
+}
+
+impl ContentDescriber for DeltaConnector {
+    fn describe(&self, output: &RunOutput<'_>) -> Result<PublishedContent, StorageError> {
+        let path = locate(output.root, &output.location.path);
+        let version = block_on(ACCESS, async {
+            match self.cache.load(&self.stores, &path).await? {
+                Some(latest) => content::version_of_run(&latest, output).await,
+                None => Ok(None),
+            }
+        })?;
+
+        let table = match version.map_err(|error| content::log_error(&path, &error))? {
+            Some(version) => content::describe(&self.stores, &path, Some(version))?,
+            None => None,
+        };
+        Ok(match table {
+            Some(table) => PublishedContent::Found(ContentManifest::Table(table)),
+            None if output.digest.is_none() => PublishedContent::Untouched,
+            None => PublishedContent::Changed,
+        })
     }
 }
 

@@ -63,11 +63,7 @@ fn stored(
     vector: &DeletionVectorDescriptor,
     open: impl FnOnce(&str, u64) -> Result<DataFile, StorageError>,
 ) -> Result<Vec<u8>, ReadError> {
-    let name = match vector.storage_type {
-        StorageType::AbsolutePath => decode_path(&vector.path_or_inline_dv),
-        _ => file_of(vector),
-    };
-    let name = name.ok_or(DAMAGED)?;
+    let name = stored_path(vector).ok_or(DAMAGED)?;
     let start = u64::try_from(vector.offset.unwrap_or(1)).map_err(|_| DAMAGED)?;
     let length = u64::try_from(vector.size_in_bytes).map_err(|_| DAMAGED)? + 8;
     let file = open(&name, start + length).map_err(ReadError::Engine)?;
@@ -93,6 +89,14 @@ fn stored(
         Ok(bytes.to_vec())
     } else {
         Err(DAMAGED)
+    }
+}
+
+/// As [`file_of`], but also returns an absolute path, which is decoded.
+pub(super) fn stored_path(vector: &DeletionVectorDescriptor) -> Option<String> {
+    match vector.storage_type {
+        StorageType::AbsolutePath => decode_path(&vector.path_or_inline_dv),
+        _ => file_of(vector),
     }
 }
 

@@ -9,6 +9,7 @@ mod commit;
 mod compact;
 pub(crate) mod connector;
 mod constraints;
+pub(crate) mod content;
 mod data_file;
 mod deletion_vector;
 mod erase;

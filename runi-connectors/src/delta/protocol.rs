@@ -126,7 +126,7 @@ fn is_enabled(config: &TableConfiguration, feature: &str, property: &str) -> boo
         && writer_features(config.protocol()).contains(feature)
 }
 
-fn reader_features(protocol: &Protocol) -> BTreeSet<String> {
+pub(super) fn reader_features(protocol: &Protocol) -> BTreeSet<String> {
     let listed = protocol.reader_features().into_iter().flatten();
     let implied = (protocol.min_reader_version() == 2).then(|| COLUMN_MAPPING.to_owned());
     listed.map(ToString::to_string).chain(implied).collect()

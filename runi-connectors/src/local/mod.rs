@@ -14,6 +14,7 @@ use crate::common::parts::PartArea;
 use crate::common::staging::StagingArea;
 use crate::common::state_file::{self, FileCommit, FileTarget, RowCommit};
 use crate::common::{new_keys, partitioned};
+use crate::content::FileDescriber;
 use crate::object::ObjectStores;
 use arrow::array::RecordBatch;
 use directory::{DirectoryStep, LocalDirectory};
@@ -106,6 +107,7 @@ impl From<LocalConnector> for Connector {
         })
         .with_source(inner.clone())
         .with_state(inner.clone())
+        .with_describer(Arc::new(FileDescriber(inner.stores.clone())))
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }
 }

@@ -15,7 +15,7 @@ mod write;
 pub(crate) use areas::ObjectAreas;
 pub(crate) use errors::failed_request;
 pub(crate) use partitions::for_all;
-pub(crate) use read::table_file;
+pub(crate) use read::{find_object, table_file};
 pub(crate) use staging::STAGED_RETENTION;
 pub use stores::{ObjectStores, StoreSettings};
 pub(crate) use write::{LARGEST_COPY, copy, upload};
@@ -24,6 +24,7 @@ use crate::common::assembly::{self, FileParts};
 use crate::common::partitioned;
 use crate::common::staging::remote_staging;
 use crate::common::state_file::{self, FileCommit, RowCommit};
+use crate::content::FileDescriber;
 use errors::to_io_error;
 use partitions::{ObjectPrefix, PrefixPlan};
 use runi_formats::open_files;
@@ -93,6 +94,7 @@ impl From<ObjectStoreConnector> for Connector {
         })
         .with_source(inner.clone())
         .with_state(inner.clone())
+        .with_describer(Arc::new(FileDescriber(inner.stores.clone())))
         .with_staging(Arc::new(ObjectAreas(inner.stores.clone())))
         .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
     }

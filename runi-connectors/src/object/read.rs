@@ -5,11 +5,11 @@ use super::{ObjectStores, wait};
 use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
-use runi_io::StorageError;
 use runi_io::source::local::no_input;
 use runi_io::source::{
     Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files, reject_metadata_files,
 };
+use runi_io::{StorageError, if_found};
 use runi_model::glob::{is_glob, literal_prefix, matcher};
 use runi_model::ir::{Compression, is_bucket};
 use std::collections::HashSet;
@@ -49,6 +49,22 @@ pub(crate) fn table_file(
         Compression::None,
         Arc::new(ObjectContent::new(store, path, size)),
     ))
+}
+
+/// The object at `address`, if it exists.
+pub(crate) fn find_object(
+    stores: &ObjectStores,
+    address: &str,
+) -> Result<Option<DataFile>, StorageError> {
+    let (store, path) = stores.get(address)?;
+    let client = Arc::clone(&store);
+    let found = if_found(wait(async move { client.head(&path).await }))
+        .map_err(StorageError::io("read", address))?;
+
+    Ok(found.map(|meta| {
+        let content = ObjectContent::new(store, meta.location, meta.size);
+        DataFile::new(address, meta.size, Compression::None, Arc::new(content))
+    }))
 }
 
 /// The objects of a source, sorted by path.

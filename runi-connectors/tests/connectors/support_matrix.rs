@@ -1,4 +1,4 @@
-//! Generates `docs/support.md` from the capabilities of the connectors.
+//! Generates `docs/reference/support.md` from the capabilities of the connectors.
 
 use TestedAgainst::{Emulator, Nothing, Real};
 use runi_connectors::{ConnectorSettings, all_connectors};
@@ -21,13 +21,13 @@ A connector is **experimental** unless the test suite runs it against the real s
 ";
 
 const FOOTER: &str = "
-- **Checkpoints:** a sink commits its [state](datasets.md) together with its rows.
-- **Offsets or CDC:** a [stream](streams.md) can follow the system's log.
-- **Erasure:** [`runi privacy erase`](erasure.md) deletes rows in place.
+- **Checkpoints:** a sink commits its [state](../guides/datasets.md) together with its rows.
+- **Offsets or CDC:** a [stream](../guides/streams.md) can follow the system's log.
+- **Erasure:** [`runi privacy erase`](../guides/erasure.md) deletes rows in place.
 - **Discovery:** `runi contract gen --connection` lists and describes the datasets.
 - **Maintenance:** `runi table` compacts, vacuums and restores.
 
-Delta tables in an object store have the status of that store. The capabilities of a [plugin](plugins.md) connector depend on the plugin.
+Delta tables in an object store have the status of that store. The capabilities of a [plugin](../guides/plugins.md) connector depend on the plugin.
 ";
 
 /// What the tests in `tests/oracles` use.
@@ -82,7 +82,7 @@ fn systems() -> Vec<(&'static str, DataLocation, TestedAgainst)> {
             Emulator("a scripted web server"),
         ),
         (
-            "[PostgreSQL](language.md#databases)",
+            "[PostgreSQL](language/sources.md#databases)",
             DataLocation::new("postgres://db/shop/t", postgres),
             Real("PostgreSQL"),
         ),
@@ -165,7 +165,7 @@ fn the_page_is_current() {
         .collect();
     let page = format!("{HEADER}{rows}{FOOTER}");
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/support.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/support.md");
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
     }

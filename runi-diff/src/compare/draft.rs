@@ -204,8 +204,7 @@ fn accepts(
         let accepted = match item.kind {
             ItemKind::Scenario => {
                 &feature
-                    .scenarios
-                    .iter()
+                    .units()
                     .find(|scenario| scenario.name.value == item.name)?
                     .accepted
             }

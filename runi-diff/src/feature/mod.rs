@@ -72,7 +72,7 @@ impl<'a> FeatureSet<'a> {
     pub fn from_files(files: &[(&'a str, &'a FeatureFile)], pipelines: &'a [Pipeline]) -> Self {
         let scenarios = files
             .iter()
-            .flat_map(|(path, file)| file.scenarios.iter().map(move |scenario| (*path, scenario)));
+            .flat_map(|(path, file)| file.units().map(move |scenario| (*path, scenario)));
         let steps = files
             .iter()
             .flat_map(|(path, file)| file.steps.iter().map(move |step| (*path, step)));

@@ -443,7 +443,7 @@ fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
 /// The step or source that feeds a sink.
 fn input_view(scenario: &ScenarioDef, sink: &SinkTag) -> Option<String> {
     match sink.after {
-        0 => scenario.sources.first().map(SourceTag::view),
+        0 => scenario.sources.get(sink.source).map(SourceTag::view),
         after => scenario
             .steps
             .get(after - 1)

@@ -176,8 +176,7 @@ impl SearchedWorkspace {
             paths.any(|path| wanted.iter().any(|wanted| wanted.overlaps(&path)))
         };
         let paths: Vec<_> = feature
-            .scenarios
-            .iter()
+            .units()
             .map(|scenario| paths(scenario, &self.environment))
             .collect();
         if paths.iter().any(|paths| overlap(&paths.read, &wanted.read)) {

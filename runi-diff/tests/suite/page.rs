@@ -1,4 +1,4 @@
-//! Generates `docs/compatibility.md` from the rules, their example files and the results of other
+//! Generates `docs/reference/compatibility.md` from the rules, their example files and the results of other
 //! tools, and verifies that it is up to date. With `UPDATE=1`, the test writes the file.
 
 use crate::support::{engine, repository_path};
@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 
 #[test]
 fn the_reference_is_up_to_date() {
-    let path = repository_path("docs/compatibility.md");
+    let path = repository_path("docs/reference/compatibility.md");
     let wanted = render_page();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &wanted).unwrap();
@@ -24,7 +24,7 @@ fn the_reference_is_up_to_date() {
         .replace("\r\n", "\n");
     assert!(
         found == wanted,
-        "docs/compatibility.md is outdated; write it with `UPDATE=1 cargo test --workspace --test suite -- page::`"
+        "docs/reference/compatibility.md is outdated; write it with `UPDATE=1 cargo test --workspace --test suite -- page::`"
     );
 }
 

@@ -225,7 +225,7 @@ pub(crate) fn lower(
                 .any(|column| column.mask.is_some()),
         key_variable: None,
     };
-    let gaps = GapCollector::new("script", &pipeline.origin);
+    let gaps = GapCollector::new(&pipeline.origin);
     let mut lowering = PipelineLowering {
         pipeline,
         selected,

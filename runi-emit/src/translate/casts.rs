@@ -28,7 +28,7 @@ pub(crate) fn literal(
 }
 
 /// `rint` of a float. `round` is the function that rounds a half away from zero.
-pub(crate) fn round_half_to_even(value: &str, round: &str) -> String {
+pub(super) fn round_half_to_even(value: &str, round: &str) -> String {
     format!(
         "(case when abs({value} - trunc({value})) = 0.5 then 2 * {round}({value} / 2) else \
          {round}({value}) end)"
@@ -37,7 +37,7 @@ pub(crate) fn round_half_to_even(value: &str, round: &str) -> String {
 
 /// Trims a date or a timestamp, pads its month and day, and adds missing seconds. Like a cast, it removes
 /// the zone if `ty` has none.
-pub(crate) fn iso_text(text: &str, ty: &DataType) -> String {
+fn iso_text(text: &str, ty: &DataType) -> String {
     let zone = (
         "^(.{13}:[0-9:.]*[0-9]) ?(Z|[+-][0-9][0-9](:?[0-9][0-9])?)$",
         r"\1",
@@ -120,7 +120,7 @@ pub(crate) fn cast(
 /// Matches at least the dates and timestamps that Runi parses and generated code does not: those with
 /// slashes, a month name, a one-digit hour, `am` or `pm`, or the name of a zone other than UTC. The text
 /// must be in lower case.
-pub(crate) const NON_ISO_TIME: &str = concat!(
+const NON_ISO_TIME: &str = concat!(
     "^ *([0-9]{4}/ *[0-9]+/ *[0-9]|",
     "[0-9]{4}-[0-9]+-[0-9]+[ t] *([0-9]:|.*[0-9] *([a-tv-y]|z[a-z]|u[a-su-z]))|",
     "([0-9]+[ -]*)?(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*[ -]*[0-9])",

@@ -10,9 +10,8 @@ mod pattern;
 mod select;
 mod times;
 
-pub(crate) use casts::{NON_ISO_TIME, cast, iso_text, literal, round_half_to_even};
+pub(crate) use casts::{cast, literal};
 pub(crate) use pattern::matches;
-pub(crate) use select::{SelectClause, all_of, select_from};
 
 use crate::dialect::ScriptDialect;
 use crate::{EmitResult, Unsupported, quote};

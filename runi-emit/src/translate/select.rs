@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 
 /// The clauses in the order in which they apply.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SelectClause {
+enum SelectClause {
     #[default]
     Table,
     Join,
     Where,
+    /// Includes `having`.
     Group,
-    /// Only the crate needs it. In a script, `having` is a part of `Group`.
-    Having,
     Window,
     Columns,
     Distinct,
@@ -77,7 +76,7 @@ impl DialectSelect {
 }
 
 /// The start of a `select`. Both `items` and `from` may be empty.
-pub(crate) fn select_from(distinct: bool, items: &[String], from: &str) -> String {
+fn select_from(distinct: bool, items: &[String], from: &str) -> String {
     let items = if items.is_empty() {
         "1".to_owned()
     } else {
@@ -96,7 +95,7 @@ pub(crate) fn select_from(distinct: bool, items: &[String], from: &str) -> Strin
 }
 
 /// Joins conditions with `and`.
-pub(crate) fn all_of(conditions: &[String]) -> String {
+fn all_of(conditions: &[String]) -> String {
     match conditions {
         [] => "true".to_owned(),
         [only] => bare(only).to_owned(),

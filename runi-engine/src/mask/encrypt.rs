@@ -1,5 +1,5 @@
 //! The `encrypt` mask: AES-256-GCM-SIV ([RFC 8452](https://www.rfc-editor.org/rfc/rfc8452)) with a
-//! random nonce per value. `docs/encryption.md` specifies the format.
+//! random nonce per value. `docs/guides/encryption.md` specifies the format.
 
 use crate::error::EngineError;
 use aes::Aes256;

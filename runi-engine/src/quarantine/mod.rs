@@ -95,7 +95,7 @@ pub(crate) fn schema_for(format: &StorageFormat) -> Result<SchemaRef, EngineErro
     }
 }
 
-/// The columns of the quarantine. `docs/language.md` describes them.
+/// The columns of the quarantine. `docs/reference/language/quality.md` describes them.
 #[must_use]
 pub fn schema() -> SchemaRef {
     let text = |name: &str| Field::new(name, DataType::Utf8View, false);

@@ -86,7 +86,7 @@ pub(crate) use scan::ZonePruner;
 pub use since::Redelivery;
 pub use slices::{SliceConnection, StepSlice, serve_step};
 pub(crate) use stream::drive::{BatchEvent, catch_up};
-pub use stream::drive::{follow, follow_watched};
+pub use stream::drive::{follow, follow_all, follow_watched};
 pub(crate) use stream::stream_layouts;
 pub use stream::{StreamMode, StreamOptions, StreamRunner};
 pub(crate) use timeout::with_timeout;

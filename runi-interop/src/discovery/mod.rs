@@ -137,7 +137,11 @@ fn import_schemas(
         let (mut contract, losses) = from_schema(&table.schema);
         contract.name = names.get(&table.table).cloned().unwrap_or_default();
         imported.losses.extend(losses.into_iter().map(|mut loss| {
-            loss.at = format!("{}.{}", contract.name, loss.at);
+            loss.at = if loss.at.is_empty() {
+                contract.name.clone()
+            } else {
+                format!("{}.{}", contract.name, loss.at)
+            };
             loss
         }));
 

@@ -1,4 +1,4 @@
-//! Every example of `docs/interop.md`.
+//! Every example of `docs/guides/interop.md`.
 
 use runi_interop::export::{self, export};
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
@@ -39,8 +39,9 @@ fn fences(markdown: &str) -> Vec<Fence> {
 /// After each source, the page has its contracts and losses. After a contract, it has the exports.
 #[test]
 fn every_example_is_correct() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/interop.md"))
-        .unwrap();
+    let page =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/interop.md"))
+            .unwrap();
     let mut made: Option<(Vec<Contract>, String)> = None;
     let mut contracts: Vec<Contract> = Vec::new();
     let mut lost = String::new();
@@ -69,7 +70,7 @@ fn every_example_is_correct() {
                 let line = loss
                     .line
                     .map_or_else(String::new, |line| format!(":{line}"));
-                format!("{name}{line}: {}: {}\n", loss.at, loss.message)
+                format!("{name}{line}: {loss}\n")
             };
             lost = imported.losses.iter().map(line).collect();
             made = Some((imported.contracts, name.to_owned()));

@@ -62,9 +62,10 @@ pub trait PendingCompaction: Send {
     /// Whether [`PendingCompaction::commit`] would not have to wait.
     fn is_ready(&self) -> bool;
 
-    /// Waits for the compacted files and commits them, unless their inputs have changed.
+    /// Waits for the compacted files and commits them, unless their inputs have changed. `run_id`
+    /// is the run that has just committed, whose signature then covers the new version.
     ///
     /// # Errors
     /// When the table cannot be changed.
-    fn commit(self: Box<Self>) -> Result<(), StorageError>;
+    fn commit(self: Box<Self>, run_id: &str) -> Result<(), StorageError>;
 }

@@ -11,6 +11,7 @@
 //! | [`ChangeSource`] | change data capture |
 //! | [`Eraser`] | erasure in place |
 //! | [`TableMaintenance`] | compaction during a stream, and masking the files of a table |
+//! | [`ContentDescriber`] | `runi run --sign` |
 //! | [`SchemaDiscovery`] | `runi contract gen --connection` and `runi init --from` |
 //! | [`StagingStore`] | the staging area of a distributed run |
 //!
@@ -27,6 +28,7 @@
 //! | Another run is writing to it | [`StorageError::Busy`] |
 //! | It cannot store the rows, or lacks an option of the sink | [`StorageError::sink`] |
 
+mod content;
 mod discovery;
 mod drain;
 mod erasure;
@@ -36,6 +38,7 @@ mod redirect;
 mod registry;
 mod state;
 
+pub use content::{ContentDescriber, PublishedContent, RunOutput, hash_content};
 pub use discovery::{
     DiscoveredDatasets, SchemaDiscovery, TableDefinitions, TableSchema, TopicDescription,
 };
@@ -79,6 +82,7 @@ pub struct Connector {
     changes: Option<Arc<dyn ChangeSource>>,
     eraser: Option<Arc<dyn Eraser>>,
     maintenance: Option<Arc<dyn TableMaintenance>>,
+    describer: Option<Arc<dyn ContentDescriber>>,
     discovery: Option<Arc<dyn SchemaDiscovery>>,
     staging: Option<Arc<dyn StagingStore>>,
 }
@@ -99,6 +103,7 @@ impl Connector {
             changes: None,
             eraser: None,
             maintenance: None,
+            describer: None,
             discovery: None,
             staging: None,
         }
@@ -162,6 +167,13 @@ impl Connector {
         self
     }
 
+    /// Lets runs sign their outputs.
+    #[must_use]
+    pub fn with_describer(mut self, describer: Arc<dyn ContentDescriber>) -> Self {
+        self.describer = Some(describer);
+        self
+    }
+
     /// Lets users generate contracts from existing datasets.
     #[must_use]
     pub fn with_discovery(mut self, discovery: Arc<dyn SchemaDiscovery>) -> Self {
@@ -222,6 +234,12 @@ impl Connector {
     #[must_use]
     pub fn maintenance(&self) -> Option<&dyn TableMaintenance> {
         self.maintenance.as_deref()
+    }
+
+    /// The [`ContentDescriber`], if the connector has one.
+    #[must_use]
+    pub fn describer(&self) -> Option<&dyn ContentDescriber> {
+        self.describer.as_deref()
     }
 
     /// The [`SchemaDiscovery`], if the connector has one.

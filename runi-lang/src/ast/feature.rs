@@ -31,9 +31,17 @@ pub struct FeatureFile {
     /// The title after `Feature:`.
     pub name: Option<Spanned<String>>,
     pub doc: String,
+    /// The scenarios as they are written.
     pub scenarios: Vec<ScenarioDef>,
     pub steps: Vec<StepDef>,
     pub spans: ItemSpans,
+}
+
+impl FeatureFile {
+    /// The [units](ScenarioDef::units) of all scenarios, in order.
+    pub fn units(&self) -> impl Iterator<Item = &ScenarioDef> {
+        self.scenarios.iter().flat_map(ScenarioDef::units)
+    }
 }
 
 /// `@module(layer=…, domain=…)`.
@@ -87,9 +95,31 @@ pub struct ScenarioDef {
     pub synthetic: Option<SyntheticTag>,
     pub goldens: Vec<GoldenTag>,
     pub examples: Vec<ExamplesBlock>,
+    /// The scenarios that `@materialize` cuts it into: one for each materialized step, and then
+    /// the rest, which has its name. Empty if it is not cut.
+    pub parts: Vec<ScenarioDef>,
+    /// For a part, the name of the scenario as it is written.
+    pub part_of: Option<String>,
 }
 
 impl ScenarioDef {
+    /// The scenarios that run for it: its parts, or else itself.
+    #[must_use]
+    pub fn units(&self) -> &[Self] {
+        if self.parts.is_empty() {
+            std::slice::from_ref(self)
+        } else {
+            &self.parts
+        }
+    }
+
+    /// The slug of the scenario as it is written. The overrides of an environment use it, so that
+    /// they apply in every part.
+    #[must_use]
+    pub fn written_slug(&self) -> String {
+        name::slug(self.part_of.as_ref().unwrap_or(&self.name.value))
+    }
+
     /// The value of `zone=` in `@interval`.
     #[must_use]
     pub fn zone(&self) -> Option<Zone> {
@@ -167,15 +197,20 @@ pub struct SinkTag {
     /// `@sink(orders)` and a bare `@sink` have a `name=` here.
     pub args: TagArgs,
     pub route: SinkRoute,
-    /// The number of steps above it. The sink reads the last of them, or the first source if there
-    /// is none.
+    /// The number of steps above it. The sink reads the last of them, or `source` if there is none.
     pub after: usize,
+    /// The index of a source. It is 0, unless the sink reads a step that another part materializes.
+    pub source: usize,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
     pub damaged: bool,
     pub range: TextRange,
 }
 
 impl SinkTag {
+    /// An argument that only lowering adds. Its value is appended to the name of the file or the
+    /// table, after the environment has chosen the location.
+    pub(crate) const LOCATION_SUFFIX: &'static str = "#suffix";
+
     /// Whether the environment decides where it writes.
     #[must_use]
     pub fn has_default_location(&self) -> bool {

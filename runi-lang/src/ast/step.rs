@@ -31,6 +31,8 @@ pub struct StepUse {
     pub min_group: Option<Spanned<MinGroup>>,
     /// The resource request of this step's slice.
     pub resources: Option<Spanned<ResourceRequest>>,
+    /// `@materialize(…)`: the arguments of the sink that stores its rows.
+    pub materialize: Option<Spanned<TagArgs>>,
     /// The `@step(…)` tag. Without one, the empty range before the body.
     pub range: TextRange,
 }

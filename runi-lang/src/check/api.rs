@@ -164,7 +164,7 @@ pub struct CheckedFeature {
     /// Files and secrets that must exist, without files that a sink of this feature file writes.
     /// The compiler does not look for them itself.
     pub requirements: Vec<RunRequirement>,
-    /// One per scenario, in order.
+    /// One per [unit](crate::ast::FeatureFile::units), in order.
     pub scenarios: Vec<ScenarioFacts>,
 }
 
@@ -174,6 +174,11 @@ pub struct ScenarioFacts {
     /// The slug of `name`.
     pub slug: String,
     pub name: String,
+    /// For a part of a scenario that `@materialize` cuts, the slug of that scenario. The last part
+    /// has this slug itself.
+    pub part_of: Option<String>,
+    /// For the last part, the facts of the scenario as it is written.
+    pub(crate) uncut: Option<Box<ScenarioFacts>>,
     /// Its sources, without those that have errors.
     pub sources: Vec<EndpointFacts>,
     /// Its sinks, without those that have errors.
@@ -210,6 +215,14 @@ pub struct ScenarioFacts {
 }
 
 impl ScenarioFacts {
+    /// Makes this part stand for the whole scenario in tests, and in the checks of its goldens.
+    pub(super) fn set_uncut(&mut self, mut uncut: Self) {
+        self.goldens = std::mem::take(&mut uncut.goldens);
+        self.golden_inputs = std::mem::take(&mut uncut.golden_inputs);
+        self.golden_reads = std::mem::take(&mut uncut.golden_reads);
+        self.uncut = Some(Box::new(uncut));
+    }
+
     /// The paths that its sources read, apart from earlier outputs of the same scenario. They may
     /// be globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {

@@ -4,7 +4,7 @@ use super::ContractEntry;
 use super::column::{TracedColumn, find, names};
 use super::ctx::CheckContext;
 use super::labels::PrivacyLabels;
-use super::resolve::is_interchangeable;
+use super::resolve::is_assignable;
 use super::sources::is_never_null;
 use runi_model::contract::Field;
 use runi_model::diagnostic::DiagnosticSpan;
@@ -53,9 +53,7 @@ fn check_schema(
 }
 
 fn has_type_of(ctx: &CheckContext<'_>, found: &DataType, field: &Field) -> bool {
-    is_interchangeable(found, &field.ty)
-        || *found == DataType::Null
-        || ctx.engine.widens(found, &field.ty)
+    *found == DataType::Null || is_assignable(ctx, found, &field.ty)
 }
 
 /// Checks the columns of a sink: each exists, has the right type, and is not null where the

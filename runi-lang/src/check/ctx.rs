@@ -100,6 +100,15 @@ impl<'a> CheckContext<'a> {
         diagnostics.push(diagnostic);
     }
 
+    /// Whether a diagnostic with the same code, severity and span was reported.
+    pub(crate) fn has_reported(&self, diagnostic: &Diagnostic) -> bool {
+        self.diagnostics.borrow().iter().any(|other| {
+            other.code == diagnostic.code
+                && other.severity == diagnostic.severity
+                && other.span == diagnostic.span
+        })
+    }
+
     pub(crate) fn error_count(&self) -> usize {
         self.diagnostics
             .borrow()

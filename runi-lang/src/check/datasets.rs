@@ -53,13 +53,18 @@ pub struct SinkKeys {
 impl DatasetLinks {
     #[must_use]
     pub fn of(scenario: &ScenarioDef, environment: &Environment) -> Self {
-        let slug = slug(&scenario.name.value);
+        let (slug, written_slug) = (slug(&scenario.name.value), scenario.written_slug());
         let keys = |(sink, name): (&SinkTag, String)| {
             if sink.route == SinkRoute::Invalid {
                 return SinkKeys::default();
             }
-            let arguments =
-                effective_arguments(environment, EndpointKind::Sink, &slug, &name, &sink.args);
+            let arguments = effective_arguments(
+                environment,
+                EndpointKind::Sink,
+                &written_slug,
+                &name,
+                &sink.args,
+            );
             let has_interval = scenario.interval.is_some();
             let path = effective_path(&arguments, environment, &environment.vars, has_interval);
 
@@ -174,7 +179,7 @@ fn location(
     let all = effective_arguments(
         environment,
         EndpointKind::Sink,
-        &checker.facts.slug,
+        &checker.scenario.written_slug(),
         &checked.name,
         &sink.args,
     );

@@ -43,7 +43,7 @@ pub(crate) fn check_extras(
     sinks: &mut CheckedSinks,
 ) -> PipelineExtras {
     let scenario = checker.scenario;
-    let extras = PipelineExtras {
+    let mut extras = PipelineExtras {
         quality: quality(checker),
         asserts: asserts(checker),
         alerts: scenario
@@ -51,21 +51,26 @@ pub(crate) fn check_extras(
             .iter()
             .filter_map(|alert| self::alert(checker, alert))
             .collect(),
-        goldens: scenario
+        ..PipelineExtras::default()
+    };
+
+    // Tests and prose describe a scenario as it is written, and not its parts.
+    if scenario.part_of.is_none() {
+        extras.goldens = scenario
             .goldens
             .iter()
             .filter_map(|golden| self::golden(checker, golden, sinks))
-            .collect(),
-        synthetic: scenario.synthetic.as_ref().map(|tag| SyntheticNode {
+            .collect();
+        extras.synthetic = scenario.synthetic.as_ref().map(|tag| SyntheticNode {
             rows: tag.rows,
             seed: tag.seed,
             origin: checker.origin(tag.range),
-        }),
-    };
+        });
 
-    check_examples(checker, sinks);
-    check_prose(checker, sinks);
-    super::unused::check_unused_steps(checker);
+        check_examples(checker, sinks);
+        check_prose(checker, sinks);
+        super::unused::check_unused_steps(checker);
+    }
 
     let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
     std::mem::take(&mut sinks.choices).report(checker.ctx, denies_inference);

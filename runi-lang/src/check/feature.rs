@@ -7,11 +7,12 @@ use super::flow::StepFlows;
 use super::interval::any_interval_glob;
 use super::labeled::{LabeledColumn, columns_of_raw_records, columns_of_sink, columns_of_source};
 use super::location::{ResolvedEndpoint, SinkMode, alternative_path};
+use super::materialized::{check_parts, complete_part};
 use super::reusable::check_steps;
 use super::scenario::ScenarioChecker;
 use super::shared_keys::HerdKey;
-use super::sinks::{CheckedSink, check_sinks};
-use crate::ast::{FeatureFile, SinkRoute, SourceTag, TagArgs};
+use super::sinks::{CheckedSink, CheckedSinks, check_sinks};
+use crate::ast::{FeatureFile, ScenarioDef, SinkRoute, SinkTag, SourceTag, TagArgs};
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{CsvDialect, Pipeline};
 use runi_model::sql::SqlEngine;
@@ -28,14 +29,61 @@ pub fn check_feature(
     let ctx = CheckContext::new(path, lookup, engine);
     let mut checked = CheckedFeature::default();
     // The facts are large and stay in memory, so their vectors get no spare capacity.
-    checked.scenarios.reserve_exact(file.scenarios.len());
+    checked.scenarios.reserve_exact(file.units().count());
     check_steps(&ctx, file);
 
     for scenario in &file.scenarios {
         let errors_before = ctx.error_count();
-        let mut checker = ScenarioChecker::run(&ctx, file, scenario, false, &|_| 0);
+        let mut whole = CheckedScenario::new(&ctx, file, scenario);
+        checked.requirements.append(&mut whole.checker.requirements);
+
+        let mut units = check_parts(&whole, errors_before, &mut checked.requirements);
+        let facts = whole.into_facts();
+        match units.last_mut() {
+            Some(rest) => rest.set_uncut(facts),
+            None => units.push(facts),
+        }
+
+        for mut unit in units {
+            unit.is_valid = ctx.error_count() == errors_before;
+            checked.scenarios.push(unit);
+        }
+    }
+
+    let written: BTreeSet<&str> = checked
+        .scenarios
+        .iter()
+        .flat_map(ScenarioFacts::outputs)
+        .collect();
+    checked
+        .requirements
+        .retain(|requirement| !written.contains(requirement.value.as_str()));
+
+    checked.diagnostics = ctx.finish();
+    checked
+}
+
+/// A scenario whose problems have been reported.
+pub(super) struct CheckedScenario<'w, 'a> {
+    pub(super) checker: ScenarioChecker<'w, 'a>,
+    pub(super) sinks: CheckedSinks,
+}
+
+impl<'w, 'a> CheckedScenario<'w, 'a> {
+    pub(super) fn new(
+        ctx: &'w CheckContext<'a>,
+        file: &'w FeatureFile,
+        scenario: &'w ScenarioDef,
+    ) -> Self {
+        let mut checker = ScenarioChecker::run(ctx, file, scenario, false, &|_| 0);
         let mut sinks = check_sinks(&mut checker);
         let _ = check_extras(&mut checker, &mut sinks);
+        Self { checker, sinks }
+    }
+
+    pub(super) fn into_facts(self) -> ScenarioFacts {
+        let Self { checker, sinks } = self;
+        let (ctx, scenario) = (checker.ctx, checker.scenario);
 
         let raw_columns = raw_columns(&checker);
         let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
@@ -87,6 +135,7 @@ pub fn check_feature(
                 .location
                 .as_ref()
                 .filter(|_| sink.has_default_location())
+                .filter(|_| sink.args.named(SinkTag::LOCATION_SUFFIX).is_none())
                 .and_then(|location| alternative_path(location, ctx.lookup.environment()));
             let partition_files = endpoint
                 .location
@@ -112,22 +161,8 @@ pub fn check_feature(
 
         facts.contracts.sort();
         facts.contracts.dedup();
-        facts.is_valid = ctx.error_count() == errors_before;
-        checked.scenarios.push(facts);
-        checked.requirements.extend(checker.requirements);
+        facts
     }
-
-    let written: BTreeSet<&str> = checked
-        .scenarios
-        .iter()
-        .flat_map(ScenarioFacts::outputs)
-        .collect();
-    checked
-        .requirements
-        .retain(|requirement| !written.contains(requirement.value.as_str()));
-
-    checked.diagnostics = ctx.finish();
-    checked
 }
 
 /// How the outputs of the reusable steps in a feature file depend on what they read, in the order
@@ -233,7 +268,16 @@ pub fn build_pipelines(
     engine: &dyn SqlEngine,
     line_of: &dyn Fn(u32) -> u32,
 ) -> Vec<Pipeline> {
-    build_checked_pipelines(path, file, &[], lookup, engine, line_of)
+    build_checked_pipelines(path, file, &[], ScenarioForm::Cut, lookup, engine, line_of)
+}
+
+/// Which pipelines are built for a scenario that `@materialize` cuts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScenarioForm {
+    /// One for each part.
+    Cut,
+    /// One for the scenario as it is written.
+    Uncut,
 }
 
 /// Like [`build_pipelines`], but does not verify again that the `select`s of valid scenarios can
@@ -242,80 +286,109 @@ pub(crate) fn build_checked_pipelines(
     path: &str,
     file: &FeatureFile,
     checked: &[ScenarioFacts],
+    form: ScenarioForm,
     lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
     line_of: &dyn Fn(u32) -> u32,
 ) -> Vec<Pipeline> {
     let mut pipelines = Vec::new();
-    for (index, scenario) in file.scenarios.iter().enumerate() {
-        let mut ctx = CheckContext::new(path, lookup, engine);
-        ctx.has_verified_queries = checked.get(index).is_some_and(|facts| facts.is_valid);
-        let mut checker = ScenarioChecker::run(&ctx, file, scenario, true, line_of);
-        let mut sinks = check_sinks(&mut checker);
-        let extras = check_extras(&mut checker, &mut sinks);
+    let mut first_unit = 0;
+    for scenario in &file.scenarios {
+        let is_valid = checked.get(first_unit).is_some_and(|facts| facts.is_valid);
+        first_unit += scenario.units().len();
 
-        if ctx.error_count() > 0
-            || checker.nodes.is_empty()
-            || checker.views.iter().any(|view| view.is_broken)
-        {
+        let build = |scenario: &ScenarioDef| {
+            let mut ctx = CheckContext::new(path, lookup, engine);
+            ctx.has_verified_queries = is_valid;
+            build_pipeline(&ctx, file, scenario, line_of)
+        };
+        let Some(whole) = build(scenario) else {
+            continue;
+        };
+
+        if scenario.parts.is_empty() || form == ScenarioForm::Uncut {
+            pipelines.push(whole);
             continue;
         }
-
-        pipelines.push(Pipeline {
-            version: DocumentVersion,
-            feature: file
-                .name
-                .as_ref()
-                .map(|name| name.value.clone())
-                .unwrap_or_default(),
-            scenario: scenario.name.value.clone(),
-            origin: checker.origin(scenario.range),
-            herd: scenario.herd.as_ref().map(|herd| herd.value.clone()),
-            environment: lookup.environment().name.clone(),
-            mask_key: sinks.mask_key,
-            encryption_key: sinks.encryption_key,
-            raw_quarantine: checker.keeps_raw_records(),
-            variables: checker.variables,
-            interval: scenario.interval.as_ref().map(|interval| interval.value),
-            interval_zone: scenario.zone(),
-            lookback: std::num::NonZeroU16::new(scenario.lookback),
-            upstream_paths: Vec::new(),
-            upstream_sinks: Vec::new(),
-            has_incremental_readers: false,
-            during: None,
-            unbound_locations: Vec::new(),
-            stream: checker.streaming.map(|streaming| streaming.stream),
-            schedule: scenario
-                .schedule
-                .as_ref()
-                .map(|schedule| schedule.value.clone()),
-            retry: scenario.retry.as_ref().map(|retry| retry.value),
-            timeout: scenario.timeout.as_ref().map(|timeout| timeout.value),
-            resources: scenario.resources.as_ref().map(|resources| resources.value),
-            step_resources: scenario
-                .steps
-                .iter()
-                .filter_map(|step| Some((step.view().to_owned(), step.resources.as_ref()?.value)))
-                .collect(),
-            slug: checker.facts.slug,
-            layer: checker.facts.layer,
-            domain: checker.facts.domain,
-            labels: checker.facts.labels,
-            nodes: checker.nodes,
-            sinks: sinks
-                .sinks
-                .into_iter()
-                .filter_map(|sink| sink.node)
-                .collect(),
-            checks: sinks.checks,
-            lineage: sinks.lineage,
-            quality: extras.quality,
-            asserts: extras.asserts,
-            alerts: extras.alerts,
-            goldens: extras.goldens,
-            synthetic: extras.synthetic,
-        });
+        for mut part in scenario.parts.iter().filter_map(build) {
+            complete_part(&mut part, &whole);
+            pipelines.push(part);
+        }
     }
 
     pipelines
+}
+
+/// `None` if the scenario has errors, or nothing to run.
+fn build_pipeline(
+    ctx: &CheckContext<'_>,
+    file: &FeatureFile,
+    scenario: &ScenarioDef,
+    line_of: &dyn Fn(u32) -> u32,
+) -> Option<Pipeline> {
+    let mut checker = ScenarioChecker::run(ctx, file, scenario, true, line_of);
+    let mut sinks = check_sinks(&mut checker);
+    let extras = check_extras(&mut checker, &mut sinks);
+
+    if ctx.error_count() > 0
+        || checker.nodes.is_empty()
+        || checker.views.iter().any(|view| view.is_broken)
+    {
+        return None;
+    }
+
+    Some(Pipeline {
+        version: DocumentVersion,
+        feature: file
+            .name
+            .as_ref()
+            .map(|name| name.value.clone())
+            .unwrap_or_default(),
+        scenario: scenario.name.value.clone(),
+        origin: checker.origin(scenario.range),
+        herd: scenario.herd.as_ref().map(|herd| herd.value.clone()),
+        environment: ctx.lookup.environment().name.clone(),
+        mask_key: sinks.mask_key,
+        encryption_key: sinks.encryption_key,
+        raw_quarantine: checker.keeps_raw_records(),
+        variables: checker.variables,
+        interval: scenario.interval.as_ref().map(|interval| interval.value),
+        interval_zone: scenario.zone(),
+        lookback: std::num::NonZeroU16::new(scenario.lookback),
+        upstream_paths: Vec::new(),
+        upstream_sinks: Vec::new(),
+        has_incremental_readers: false,
+        during: None,
+        unbound_locations: Vec::new(),
+        stream: checker.streaming.map(|streaming| streaming.stream),
+        schedule: scenario
+            .schedule
+            .as_ref()
+            .map(|schedule| schedule.value.clone()),
+        retry: scenario.retry.as_ref().map(|retry| retry.value),
+        timeout: scenario.timeout.as_ref().map(|timeout| timeout.value),
+        resources: scenario.resources.as_ref().map(|resources| resources.value),
+        step_resources: scenario
+            .steps
+            .iter()
+            .filter_map(|step| Some((step.view().to_owned(), step.resources.as_ref()?.value)))
+            .collect(),
+        slug: checker.facts.slug,
+        layer: checker.facts.layer,
+        domain: checker.facts.domain,
+        labels: checker.facts.labels,
+        nodes: checker.nodes,
+        sinks: sinks
+            .sinks
+            .into_iter()
+            .filter_map(|sink| sink.node)
+            .collect(),
+        checks: sinks.checks,
+        lineage: sinks.lineage,
+        quality: extras.quality,
+        asserts: extras.asserts,
+        alerts: extras.alerts,
+        goldens: extras.goldens,
+        synthetic: extras.synthetic,
+    })
 }

@@ -14,7 +14,7 @@ pub(super) use defaults::alternative_path;
 use super::ctx::CheckContext;
 use super::interval::{BOUNDS, any_interval_glob};
 use super::since::SinceArgument;
-use crate::ast::{SpannedSql, TagArg, TagArgs};
+use crate::ast::{SinkTag, SpannedSql, TagArg, TagArgs};
 use crate::workspace::files::leaves_workspace;
 use crate::workspace::manifest::WorkspaceVariable;
 use crate::workspace::{EndpointOverride, Environment};
@@ -139,7 +139,27 @@ pub(super) fn effective_arguments<'a>(
         let dataset = args.text("name").unwrap_or(name);
         defaults::add_default_location(&mut values, environment, dataset);
     }
+    if let Some(suffix) = args.text(SinkTag::LOCATION_SUFFIX) {
+        values.remove(SinkTag::LOCATION_SUFFIX);
+        add_location_suffix(&mut values, suffix);
+    }
     values
+}
+
+/// Appends `suffix` to the name of a table, or else to that of a file, before its extensions. A
+/// topic keeps its name.
+fn add_location_suffix(arguments: &mut EffectiveArguments<'_>, suffix: &str) {
+    if let Some((table, _)) = arguments.get_mut("table") {
+        table.to_mut().push_str(suffix);
+    } else if let Some((path, _)) = arguments.get_mut("path") {
+        let trimmed = path.trim_end_matches('/');
+        let file = trimmed.rsplit('/').next().unwrap_or_default();
+        let name = file.trim_start_matches('.');
+        let extensions = name.find('.').map_or(0, |dot| name.len() - dot);
+
+        let end_of_stem = trimmed.len() - extensions;
+        path.to_mut().insert_str(end_of_stem, suffix);
+    }
 }
 
 /// Whether an argument of the type `ty` describes where or how rows are stored, so that a reader

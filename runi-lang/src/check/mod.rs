@@ -33,6 +33,7 @@
 //! choices           rows selected by sensitive values, and the sinks that reveal them
 //! release           `@release`: declassified results of steps
 //! extras            thresholds, assertions, alerts, goldens, examples, names in prose
+//! materialized      whether the parts of a cut scenario write the same rows as the whole
 //! unused            steps that nothing reads
 //! golden_mode       how a golden is compared, and the rows of its table before the run
 //!
@@ -86,6 +87,7 @@ mod leaks;
 mod literal;
 pub(crate) mod location;
 mod masked_again;
+mod materialized;
 mod origins;
 mod paths;
 mod policy;
@@ -125,7 +127,7 @@ pub use api::{
 pub use contract::check_contract;
 pub(crate) use datasets::infer_datasets;
 pub use datasets::{DatasetEntry, DatasetKey, DatasetLinks, SinkKeys};
-pub(crate) use feature::build_checked_pipelines;
+pub(crate) use feature::{ScenarioForm, build_checked_pipelines};
 pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
 pub(crate) use inferred::generate_contract;

@@ -3,7 +3,6 @@
 use super::location::{EndpointKind, effective_arguments, effective_path};
 use crate::ast::{ScenarioDef, TagArgs};
 use crate::workspace::Environment;
-use runi_model::name::slug;
 
 /// The paths of a scenario in one environment, equal to those in its pipeline.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -17,7 +16,7 @@ pub struct ScenarioPaths {
 /// variable, are left out. So are the datasets that it reads by name.
 #[must_use]
 pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths {
-    let slug = slug(&scenario.name.value);
+    let slug = scenario.written_slug();
     let path = |kind: EndpointKind, name: &str, args: &TagArgs| {
         let arguments = effective_arguments(environment, kind, &slug, name, args);
         effective_path(

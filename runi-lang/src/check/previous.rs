@@ -65,7 +65,7 @@ pub(crate) fn endpoint(
 
     // The sink reports its own errors.
     let muted = checker.ctx.muted(checker.ctx.path);
-    let slug = &checker.facts.slug;
+    let slug = &checker.scenario.written_slug();
     let sink = at.and_then(|at| Some((checker.scenario.sinks.get(at)?, names.get(at)?)));
     let found = sink.map(|(sink, name)| {
         resolve_endpoint(

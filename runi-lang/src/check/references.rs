@@ -13,7 +13,6 @@ use super::scenario::ScenarioChecker;
 use crate::ast::{ArgValue, ScenarioDef, SourceTag, Spanned, TagArg, TagArgs};
 use crate::workspace::Environment;
 use runi_model::diagnostics::names::{ambiguous_dataset, connector_argument, unknown_dataset};
-use runi_model::name::slug;
 use std::sync::Arc;
 
 /// How a source finds the sink that writes its data. `None` if it does not need it.
@@ -32,7 +31,7 @@ pub(crate) fn key_of(
     let arguments = effective_arguments(
         environment,
         EndpointKind::Source,
-        &slug(&scenario.name.value),
+        &scenario.written_slug(),
         &source.view(),
         &source.args,
     );
@@ -181,7 +180,7 @@ fn arguments(
 
     // This override describes the reader, and not the dataset.
     let environment = ctx.lookup.environment();
-    let overrides = environment.source(&slug(&scenario.name.value), &source.view());
+    let overrides = environment.source(&scenario.written_slug(), &source.view());
     if let Some(value) = overrides.and_then(|overrides| overrides.args.get(PUSHDOWN))
         && has_statistics(ty)
     {

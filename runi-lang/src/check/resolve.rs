@@ -355,10 +355,7 @@ fn bind_needs<'c>(
 ) {
     for (name, ty) in &entry.needs {
         match find(input, name) {
-            Some(col)
-                if is_interchangeable(&col.column.ty, ty)
-                    || ctx.engine.widens(&col.column.ty, ty) =>
-            {
+            Some(col) if is_assignable(ctx, &col.column.ty, ty) => {
                 bound.read.push(col);
                 bound.visible.push((name.clone(), ty.clone()));
             }
@@ -464,10 +461,7 @@ fn table_columns<'c>(
     let mut visible = VisibleColumns::new();
     for field in &entry.binding.contract.fields {
         match find(cols, &field.name) {
-            Some(col)
-                if is_interchangeable(&col.column.ty, &field.ty)
-                    || ctx.engine.widens(&col.column.ty, &field.ty) =>
-            {
+            Some(col) if is_assignable(ctx, &col.column.ty, &field.ty) => {
                 read.push(col);
                 visible.push((field.name.clone(), field.ty.clone()));
             }
@@ -490,10 +484,16 @@ fn table_columns<'c>(
     Some(visible)
 }
 
-/// Whether a column of one type can be used as the other without a cast.
+/// Whether a column of one type can be used as the other without a cast. An enum counts as a
+/// string at any depth, because its values are a rule that is checked at run time.
 pub(crate) fn is_interchangeable(found: &DataType, expected: &DataType) -> bool {
     found == expected
-        || (found.is_textual() && expected.is_textual())
         || *found == DataType::Unknown
         || *expected == DataType::Unknown
+        || found.without_enums() == expected.without_enums()
+}
+
+/// Whether a column of one type can be used as the other, if necessary after a lossless cast.
+pub(crate) fn is_assignable(ctx: &CheckContext<'_>, found: &DataType, expected: &DataType) -> bool {
+    is_interchangeable(found, expected) || ctx.engine.widens(found, &expected.without_enums())
 }

@@ -4,7 +4,7 @@ use super::api::{StepEntry, StepShape};
 use super::column::{TracedColumn, find};
 use super::ctx::CheckContext;
 use super::query::{select, type_select};
-use super::resolve::{is_interchangeable, unquote};
+use super::resolve::{is_assignable, is_interchangeable, unquote};
 use super::rows::type_rows;
 use super::{literal, step_entry};
 use crate::ast::{
@@ -366,7 +366,7 @@ fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_
 
         let found = &col.column.ty;
         let is_converted =
-            in_rows && (*found == DataType::Null || ctx.engine.widens(found, &ty.value));
+            in_rows && (*found == DataType::Null || is_assignable(ctx, found, &ty.value));
         if !is_interchangeable(found, &ty.value) && !is_converted {
             ctx.emit(contracts::step_gives(
                 ctx.span(ty.range),

@@ -108,6 +108,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let facts = ScenarioFacts {
             slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
+            part_of: scenario.part_of.as_deref().map(slug),
             labels: scenario.labels.iter().map(text).collect(),
             layer: scenario.module.layer.as_ref().map(text),
             domain: scenario.module.domain.as_ref().map(text),
@@ -225,9 +226,10 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 .iter()
                 .filter_map(|step| step.resources.as_ref())
         };
+        // The parts of a cut scenario run separately, so each has the whole quota.
         if let (Some(last), Some(herd)) = (
             steps().next_back().or(scenario.resources.as_ref()),
-            self.herd(),
+            self.herd().filter(|_| scenario.parts.is_empty()),
         ) {
             let own = scenario
                 .resources
@@ -345,7 +347,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             _ => resolve_endpoint(
                 ctx,
                 EndpointKind::Source,
-                &self.facts.slug,
+                &self.scenario.written_slug(),
                 &name,
                 &source.args,
                 source.range,

@@ -146,7 +146,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
             let endpoint = resolve_endpoint(
                 &muted,
                 EndpointKind::Sink,
-                &checker.facts.slug,
+                &scenario.written_slug(),
                 &name,
                 &sink.args,
                 sink.range,
@@ -225,7 +225,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
 /// The index of the view that a sink reads.
 fn input(checker: &ScenarioChecker<'_, '_>, sink: &SinkTag) -> Option<usize> {
     match sink.after {
-        0 => (!checker.views.is_empty()).then_some(0),
+        0 => (!checker.views.is_empty()).then_some(sink.source),
         after => checker.step_views.get(after - 1).copied(),
     }
 }
@@ -404,7 +404,7 @@ fn check_sink(
 ) {
     let ctx = checker.ctx;
     let span = ctx.span(sink.range);
-    let slug = &checker.facts.slug;
+    let slug = &checker.scenario.written_slug();
     let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, slug, &name, &sink.args, sink.range);
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);

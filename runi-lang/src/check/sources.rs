@@ -329,7 +329,7 @@ fn contract_uses(
 }
 
 /// The source that a node's rows come from. `None` after a `select`, which returns new rows.
-fn source_node(checker: &ScenarioChecker<'_, '_>, mut id: NodeId) -> Option<NodeId> {
+pub(super) fn source_node(checker: &ScenarioChecker<'_, '_>, mut id: NodeId) -> Option<NodeId> {
     loop {
         match &checker.nodes.get(id.index())?.kind {
             NodeKind::Source(_) => return Some(id),

@@ -364,7 +364,7 @@ impl<'d> Completer<'d> {
         self.add_all(OutlineKind::Value, vocabulary::values(tag, argument));
 
         match (tag, argument, param) {
-            ("source" | "sink", "contract", _) | ("contract", "", _) => {
+            ("source" | "sink" | "materialize", "contract", _) | ("contract", "", _) => {
                 self.add_all(OutlineKind::Contract, document.lookup.contract_names())
             }
             ("source" | "sink", "connection", _) => self.add_all(
@@ -419,7 +419,7 @@ impl<'d> Completer<'d> {
             | ("key" | "unique", "order", _)
             | ("window" | "freshness", "on", _)
             | ("sink" | "window", "by" | "partition", _)
-            | ("sink", "key", _)
+            | ("sink" | "materialize", "key", _)
             | ("min_group", "of", _)
             | ("renamed_from", "to", _) => self.with_scope(|this, scope| {
                 scope

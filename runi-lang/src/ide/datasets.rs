@@ -40,7 +40,7 @@ impl WorkspaceAnalysis {
     /// The path and the range of the `@sink` that writes a dataset.
     pub(super) fn sink_of(&self, dataset: &DatasetEntry) -> Option<(String, TextRange)> {
         let document = self.document(&dataset.file)?;
-        let mut scenarios = document.feature()?.scenarios.iter();
+        let mut scenarios = document.feature()?.units();
         let scenario = scenarios.find(|scenario| slug(&scenario.name.value) == dataset.scenario)?;
         let mut sinks = scenario.sinks.iter().zip(scenario.sink_names());
         let (sink, _) = sinks.find(|(_, name)| *name == dataset.sink)?;

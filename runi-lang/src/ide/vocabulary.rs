@@ -120,6 +120,11 @@ const TAGS: &[TagHelp] = &[
         "Declares that what is computed from a sensitive field may be shown.",
     ),
     tag_help("min_group", "of", "Suppresses groups with fewer members."),
+    tag_help(
+        "materialize",
+        "name type path contract key",
+        "Stores the rows of a step as a dataset, so that the step runs on its own.",
+    ),
     tag_help("version", "", "States the major, minor and patch version."),
     tag_help("owner", "contact", "Names the team that is responsible."),
     tag_help(
@@ -227,6 +232,7 @@ pub(super) fn tag(name: &str) -> Option<&'static TagHelp> {
 pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
     let words: &[&str] = match (tag, argument) {
         ("source" | "sink", "type") => return ConnectorType::available_names(),
+        ("materialize", "type") => &["parquet", "arrow"],
         (_, "on_fail") | ("on_fail", "") => &OnFail::ALL.map(OnFail::as_str),
         (_, "duplicates") => &DuplicatePolicy::ALL.map(DuplicatePolicy::as_str),
         ("classification", "") => &Classification::ALL.map(Classification::as_str),

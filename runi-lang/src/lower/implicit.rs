@@ -35,15 +35,26 @@ pub(super) fn take_dataset(args: &mut TagArgs) -> Option<Spanned<String>> {
     is_reference.then(|| text(&args.items.remove(0).value))
 }
 
-/// Rewrites `@sink(orders)` to `@sink(name=orders)`, and names a sink without a name, a type and a
-/// location after its scenario.
-pub(super) fn name_sink(args: &mut TagArgs, tag: &TagNode, scenario: &str) {
-    let key = |range| Some(Spanned::new("name".to_owned(), range));
+/// The argument `name=value`, for a tag that does not have it.
+pub(super) fn argument(name: &str, value: &str, range: TextRange) -> TagArg {
+    TagArg {
+        name: Some(Spanned::new(name.to_owned(), range)),
+        value: Spanned::new(ArgValue::Word(value.to_owned()), range),
+    }
+}
+
+/// Rewrites `@sink(orders)` to `@sink(name=orders)`.
+pub(super) fn expand_sink_name(args: &mut TagArgs) {
     // `@sink(orders.csv)` is a path without `path=`, which the caller reports.
     let is_name = |arg: &TagArg| is_dataset_name(arg) && !arg.value.value.as_str().contains('.');
     if let Some(first) = args.items.first_mut().filter(|first| is_name(first)) {
-        first.name = key(first.value.range);
+        first.name = Some(Spanned::new("name".to_owned(), first.value.range));
     }
+}
+
+/// Gives a sink its `name=`. Without a name, a type and a location, it is named after its scenario.
+pub(super) fn name_sink(args: &mut TagArgs, tag: &TagNode, scenario: &str) {
+    expand_sink_name(args);
 
     if args.named("name").is_some() || args.named("type").is_some() || args.has_location() {
         return;
@@ -52,11 +63,8 @@ pub(super) fn name_sink(args: &mut TagArgs, tag: &TagNode, scenario: &str) {
     if args.named("on").is_some() {
         name.push_str("_invalid");
     }
-    let argument = TagArg {
-        name: key(tag.name_range),
-        value: Spanned::new(ArgValue::Word(name), tag.name_range),
-    };
-    args.items.insert(0, argument);
+    args.items
+        .insert(0, argument("name", &name, tag.name_range));
 }
 
 /// Adds `mode=append` to a quarantine that does not specify its storage. In a scenario with
@@ -70,10 +78,7 @@ pub(super) fn append_to_quarantine(sink: &mut SinkTag) {
         .any(|name| sink.args.named(name).is_some());
 
     if sink.has_default_location() && !specifies_storage {
-        sink.args.items.push(TagArg {
-            name: Some(Spanned::new("mode".to_owned(), range)),
-            value: Spanned::new(ArgValue::Word("append".to_owned()), range),
-        });
+        sink.args.items.push(argument("mode", "append", range));
     }
 }
 

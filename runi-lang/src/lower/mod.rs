@@ -13,6 +13,7 @@ mod examples;
 mod field;
 mod implicit;
 mod legacy;
+mod materialize;
 mod scenario;
 mod scenario_tags;
 mod schedule;
@@ -20,7 +21,7 @@ mod sql;
 mod step;
 mod types;
 
-use crate::ast::{ContractFile, FeatureFile, ItemSpans, Spanned, StepDef};
+use crate::ast::{ContractFile, FeatureFile, ItemSpans, ScenarioDef, Spanned, StepDef};
 use crate::syntax::{FileKind, ParsedTree, SyntaxKind, parse};
 use context::LowerContext;
 pub(crate) use context::children;
@@ -132,28 +133,8 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
                 let Some(scenario) = scenario::scenario(&mut cx, &item) else {
                     continue;
                 };
-                let name = &scenario.name;
-                if let Some(first) = file
-                    .scenarios
-                    .iter()
-                    .find(|first| first.name.value == name.value)
-                {
-                    cx.report(duplicate_scenario(
-                        cx.span(name.range),
-                        &name.value,
-                        &slug(&name.value),
-                        cx.span(first.name.range),
-                    ));
-                }
-                file.spans
-                    .0
-                    .entry(format!("Scenario/{}", name.value))
-                    .or_insert(name.range);
-                // An inferred contract has the name of its sink.
-                for sink in &scenario.sinks {
-                    if sink.args.named("contract").is_none() {
-                        file.spans.0.entry(sink.base_name()).or_insert(sink.range);
-                    }
+                for unit in scenario.units() {
+                    declare_scenario(&mut cx, &mut file, unit);
                 }
                 file.scenarios.push(scenario);
             }
@@ -186,6 +167,30 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
     // Models stay in memory, and most files have only one of these large items.
     file.scenarios.shrink_to_fit();
     (file, cx.finish())
+}
+
+/// Records the ranges of a scenario, and reports it if the file has another one with its name.
+fn declare_scenario(cx: &mut LowerContext<'_>, file: &mut FeatureFile, scenario: &ScenarioDef) {
+    let name = &scenario.name;
+    if let Some(first) = file.units().find(|first| first.name.value == name.value) {
+        cx.report(duplicate_scenario(
+            cx.span(name.range),
+            &name.value,
+            &slug(&name.value),
+            cx.span(first.name.range),
+        ));
+    }
+    file.spans
+        .0
+        .entry(format!("Scenario/{}", name.value))
+        .or_insert(name.range);
+
+    // An inferred contract has the name of its sink.
+    for sink in &scenario.sinks {
+        if sink.args.named("contract").is_none() {
+            file.spans.0.entry(sink.base_name()).or_insert(sink.range);
+        }
+    }
 }
 
 /// The name, version and domain of a step, which identify it.

@@ -4,7 +4,7 @@ use super::args::{self, TagNode};
 use super::context::{LowerContext, child, children, doc, name, title, tokens};
 use super::scenario_tags::{self as read, TagsAbove};
 use super::sql::{inside_quotes, titled_sql};
-use super::{action, examples, implicit, step};
+use super::{action, examples, implicit, materialize, step};
 use crate::ast::{
     DoBlock, Narration, NarrationWord, ScenarioDef, Spanned, StepAction, StepUse, ThenCheck,
 };
@@ -94,6 +94,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
     scenario.damaged |= cx.is_damaged(item.text_range());
     for step in &mut scenario.steps {
         action::check_body(cx, &mut step.body);
+        materialize::apply_contract(cx, step);
         step.body.when.shrink_to_fit();
         step.body.actions.shrink_to_fit();
     }
@@ -105,6 +106,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
             implicit::append_to_quarantine(sink);
         }
     }
+    scenario.parts = materialize::cut(cx, &scenario);
 
     // Models stay in memory, and a vector with one item has room for four.
     scenario.sources.shrink_to_fit();
@@ -221,6 +223,7 @@ fn tag_of_step(cx: &mut LowerContext<'_>, tag: &TagNode, step: &mut StepUse) {
     match tag.name.as_str() {
         "release" => step.releases.extend(step::release(cx, tag)),
         "min_group" => once(cx, tag, &mut step.min_group, step::min_group),
+        "materialize" => once(cx, tag, &mut step.materialize, materialize::arguments),
         "resources" if tag.args.named("priority").is_some() => {
             cx.misplaced(
                 tag,

@@ -181,6 +181,7 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, scenario: &Scenario
         args,
         route,
         after: scenario.steps.len(),
+        source: 0,
         damaged: cx.is_damaged(tag.range()),
         range: tag.range(),
     }

@@ -4,7 +4,7 @@
 //! `.contract` and `.dsl` files share one grammar; [`FileKind`] only decides which items are
 //! allowed.
 //!
-//! Details that `language.md` leaves open:
+//! Details that `docs/reference/language/syntax.md` leaves open:
 //!
 //! - **Tags above an item.** `@module`, `@herd`, `@accept` and unknown tags without arguments and
 //!   body, such as `@nightly`, belong to the `Scenario:` or `Step:` below them; every other tag

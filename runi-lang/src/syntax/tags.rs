@@ -74,6 +74,7 @@ const TAGS: &[(&str, &[TagPosition], TagForm)] = &[
     ("contract", &[TagPosition::Step], TagForm::Args),
     ("release", &[TagPosition::Step], TagForm::Args),
     ("min_group", &[TagPosition::Step], TagForm::Args),
+    ("materialize", &[TagPosition::Step], TagForm::Args),
     ("version", &[TagPosition::Contract], TagForm::Args),
     ("owner", &[TagPosition::Contract], TagForm::Args),
     (

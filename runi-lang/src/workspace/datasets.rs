@@ -304,7 +304,7 @@ impl Workspace {
 
         let lookup = self.lookup();
         let contract = lookup.feature(path).and_then(|feature| {
-            let scenario = feature.scenarios.get(position)?;
+            let scenario = feature.units().nth(position)?;
             generate_contract(path, &feature, (scenario, at), &lookup, engine)
         });
         contract.ok_or(SinkContractError::UnknownColumns { name })
@@ -377,7 +377,7 @@ impl Workspace {
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
                 let feature = db::model(db, input).items.feature();
-                let scenarios = feature.into_iter().flat_map(|feature| &feature.scenarios);
+                let scenarios = feature.into_iter().flat_map(|feature| feature.units());
                 (path, scenarios.map(link).collect())
             })
             .collect();
@@ -420,7 +420,7 @@ impl Workspace {
             let infer = |(at, inputs): (usize, ItemDigest)| {
                 let IndexedScenario { file, position, .. } = index.scenarios.get(at)?;
                 let feature = lookup.feature(file)?;
-                let scenario = feature.scenarios.get(*position)?;
+                let scenario = feature.units().nth(*position)?;
                 let entries = infer_datasets(file, &feature, scenario, &lookup, engine);
                 let sinks = entries.into_iter().map(StoredEntry::new).collect();
                 Some((at, Arc::new(InferredSinks { inputs, sinks })))

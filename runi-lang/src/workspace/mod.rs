@@ -5,6 +5,7 @@
 //! does what queries must not do: it accesses the disk, and checks the rules that concern all files
 //! at once.
 
+mod artifact_tree;
 mod budget;
 mod cache;
 mod datasets;
@@ -36,6 +37,7 @@ mod toml_reader;
 mod verify;
 mod working_copy;
 
+pub use artifact_tree::ArtifactTree;
 pub use budget::CostBudget;
 pub use cache::build_key;
 pub use datasets::{DatasetIndex, SinkContractError};

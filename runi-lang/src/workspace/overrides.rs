@@ -96,7 +96,7 @@ impl Workspace {
             entries: &environment.sources,
             endpoints: scenarios
                 .iter()
-                .map(|head| (head.slug.as_str(), head.references.as_slice()))
+                .map(|head| (head.written_slug.as_str(), head.references.as_slice()))
                 .collect(),
         };
         let reference_keys = references.valid_keys();
@@ -110,7 +110,7 @@ impl Workspace {
             entries: &of_sources,
             endpoints: scenarios
                 .iter()
-                .map(|head| (head.slug.as_str(), head.sources.as_slice()))
+                .map(|head| (head.written_slug.as_str(), head.sources.as_slice()))
                 .collect(),
         });
         unused.extend(
@@ -119,7 +119,7 @@ impl Workspace {
                 entries: &environment.sinks,
                 endpoints: scenarios
                     .iter()
-                    .map(|head| (head.slug.as_str(), head.sinks.as_slice()))
+                    .map(|head| (head.written_slug.as_str(), head.sinks.as_slice()))
                     .collect(),
             }),
         );

@@ -6,8 +6,8 @@ use super::locations::find_writers;
 use super::{DatasetIndex, FileTree, ScannedFile, Workspace};
 use crate::ast::{FeatureFile, StepDef};
 use crate::check::{
-    ContractEntry, DatasetEntry, DatasetKey, DerivedFromMasks, ScenarioFacts, SensitiveColumns,
-    StepEntry, StepKey, WorkspaceLookup, build_checked_pipelines,
+    ContractEntry, DatasetEntry, DatasetKey, DerivedFromMasks, ScenarioFacts, ScenarioForm,
+    SensitiveColumns, StepEntry, StepKey, WorkspaceLookup, build_checked_pipelines,
 };
 use crate::db;
 use crate::db::{CompilerDatabase, HerdsByName};
@@ -39,6 +39,32 @@ impl Workspace {
         Ok(self.build(engine, &self.select(selectors)?))
     }
 
+    /// Replaces the parts of each scenario that `@materialize` cuts with one pipeline for the
+    /// scenario as it is written, which is what its tests describe. It stores no step. Parts stay
+    /// if `pipelines` lacks the last one.
+    #[must_use]
+    pub fn uncut(&self, engine: &dyn SqlEngine, mut pipelines: Vec<Pipeline>) -> Vec<Pipeline> {
+        let uncut: Vec<(&str, &ScenarioFacts)> = self
+            .scenarios()
+            .filter_map(|(path, facts)| Some((path, facts.uncut.as_deref()?)))
+            .filter(|(_, facts)| pipelines.iter().any(|it| it.slug == facts.slug))
+            .collect();
+        if uncut.is_empty() {
+            return pipelines;
+        }
+
+        let is_uncut = |slug: &String| uncut.iter().any(|(_, facts)| facts.slug == *slug);
+        let parts: BTreeSet<&String> = self
+            .scenarios()
+            .filter(|(_, facts)| facts.part_of.as_ref().is_some_and(is_uncut))
+            .map(|(_, facts)| &facts.slug)
+            .collect();
+
+        pipelines.retain(|pipeline| !parts.contains(&pipeline.slug));
+        pipelines.extend(self.build_as(engine, &uncut, ScenarioForm::Uncut));
+        pipelines
+    }
+
     /// The selected scenarios and the paths of their files, in the order of [`select`].
     pub(super) fn select(
         &self,
@@ -58,6 +84,15 @@ impl Workspace {
         engine: &dyn SqlEngine,
         scenarios: &[(&str, &ScenarioFacts)],
     ) -> Vec<Pipeline> {
+        self.build_as(engine, scenarios, ScenarioForm::Cut)
+    }
+
+    fn build_as(
+        &self,
+        engine: &dyn SqlEngine,
+        scenarios: &[(&str, &ScenarioFacts)],
+        form: ScenarioForm,
+    ) -> Vec<Pipeline> {
         let lookup = self.lookup();
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
@@ -76,7 +111,7 @@ impl Workspace {
             let file = files.get(path);
             let checked = file.map(|file| file.check.checked.scenarios.as_slice());
             let checked = checked.unwrap_or_default();
-            build_checked_pipelines(path, &feature, checked, &lookup, engine, &line_of)
+            build_checked_pipelines(path, &feature, checked, form, &lookup, engine, &line_of)
         };
 
         let mut built: BTreeMap<&str, Vec<Pipeline>> = paths

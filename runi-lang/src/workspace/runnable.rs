@@ -216,7 +216,8 @@ impl Workspace {
                 scope == ErrorScope::Workspace
                     || selected
                         .iter()
-                        .any(|(_, facts)| unused.scenarios.contains(&facts.slug))
+                        .map(|(_, facts)| facts.part_of.as_ref().unwrap_or(&facts.slug))
+                        .any(|slug| unused.scenarios.contains(slug))
             })
             .filter_map(|unused| self.manifest().apply_lint(&unused.warning))
             // If the lint is denied, the report already has the error.

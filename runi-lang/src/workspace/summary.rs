@@ -26,6 +26,8 @@ pub struct FileSummary {
 pub struct ScenarioHead {
     pub name: String,
     pub slug: String,
+    /// See [`ScenarioDef::written_slug`].
+    pub written_slug: String,
     /// The names of the sources that an environment can override: all except references and
     /// `type=previous`, which follow their sinks.
     pub sources: Vec<String>,
@@ -60,10 +62,9 @@ impl FileSummary {
                 .iter()
                 .map(|step| Arc::new(step_entry(path, step)))
                 .collect(),
-            scenarios: file.scenarios.iter().map(head).collect(),
+            scenarios: file.units().map(head).collect(),
             has_references: file
-                .scenarios
-                .iter()
+                .units()
                 .flat_map(|scenario| &scenario.sources)
                 .any(SourceTag::needs_writer),
         }
@@ -74,6 +75,7 @@ fn head(scenario: &ScenarioDef) -> ScenarioHead {
     ScenarioHead {
         name: scenario.name.value.clone(),
         slug: slug(&scenario.name.value),
+        written_slug: scenario.written_slug(),
         sources: scenario
             .sources
             .iter()

@@ -394,3 +394,32 @@ fn the_compiler_and_the_engine_have_the_same_formats() {
     let engine: Vec<&str> = FORMATS.iter().map(|(name, ..)| *name).collect();
     assert_eq!(runi_model::contract::FORMATS, engine);
 }
+
+#[test]
+fn a_string_fits_an_enum_at_any_depth() {
+    let contract = "Contract: Nested
+  part   struct<n: int64, side: enum(buy, sell)>
+  sides  list<enum(buy, sell)>
+  names  map<string, enum(buy, sell)>
+";
+    for (body, codes) in [
+        ("@do part = part, sides = sides, names = names", &[][..]),
+        ("@do select part, sides, names from input", &[]),
+        ("@do part = {n: cast(1 as int), side: 'buy'}", &[]),
+        ("@when part.n > 0\n    @do sides = ['buy']", &[]),
+        ("@do part = {n: 1, side: 2}", &["E0402"]),
+        ("@do part = {n: 1, other: 'buy'}", &["E0402"]),
+    ] {
+        let feature = format!(
+            "Feature: F\n\nScenario: S\n  @source(type=json, path=\"n.jsonl\", contract=Nested) as nested\n  \
+             @step(name=A)\n    {body}\n  @sink(type=json, path=\"out.jsonl\", contract=Nested)\n"
+        );
+        let (_, report) = check(&[
+            ("contracts/c.contract", contract),
+            ("features/f.dsl", &feature),
+            ("n.jsonl", ""),
+        ]);
+
+        assert_errors(&report, codes, body);
+    }
+}

@@ -14,6 +14,7 @@ mod equal_values;
 mod incremental;
 mod labels_between;
 mod masked_again;
+mod materialize;
 mod overrides;
 mod privacy_flows;
 mod references;

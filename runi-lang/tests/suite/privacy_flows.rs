@@ -648,14 +648,14 @@ fn the_documentation_has_the_rules_of_all_operators() {
         )
     };
     let table: String = OperatorKind::ALL.iter().map(row).collect();
-    let page = std::fs::read_to_string(repository_path("docs/privacy.md")).unwrap();
+    let page = std::fs::read_to_string(repository_path("docs/explanation/privacy.md")).unwrap();
     let (_, after) = page
         .split_once("its presence shows | the rows show |\n|---|---|---|---|\n")
         .unwrap();
     assert_eq!(
         after.split("\n\n").next().unwrap().trim_end(),
         table.trim_end(),
-        "the table of docs/privacy.md should be:\n\n{table}"
+        "the table of docs/explanation/privacy.md should be:\n\n{table}"
     );
 }
 

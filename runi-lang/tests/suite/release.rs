@@ -97,6 +97,86 @@ fn a_release_covers_only_its_field_and_no_unchanged_value() {
     );
 }
 
+const NESTED: &str = "Contract: Person
+  id       int64  @required
+  words    list<string>
+  name     string  @pii(name) @access(support)
+  contact  struct<email: list<string>, city: string>  @pii(email) @access(support)
+  phones   map<string, string>  @pii(phone) @access(support)
+  profile  json  @pii(profile) @access(support)
+";
+
+/// Checks a step that computes `value` from the contract [`NESTED`], and releases `field`.
+fn check_released(field: &str, value: &str) -> CheckReport {
+    let actions = if value.starts_with("select") {
+        value.to_owned()
+    } else {
+        format!("x = {value}\n    @do keep id, x")
+    };
+    let feature = format!(
+        "Feature: F\n\nScenario: S\n  @source(type=json, path=\"p.jsonl\", contract=Person) as people\n  \
+         @step(name=A)\n    @do {actions}\n    @release({field}, {WHY})\n  @sink(type=json, path=\"out.jsonl\")\n"
+    );
+
+    check(&[
+        ("contracts/c.contract", NESTED),
+        ("features/f.dsl", &feature),
+        ("p.jsonl", ""),
+    ])
+    .1
+}
+
+#[test]
+fn a_release_does_not_cover_values_that_are_only_moved() {
+    for (field, value) in [
+        ("contact", "{email: contact.email[1]}"),
+        ("contact", "contact.email[1:2]"),
+        ("contact", "words || contact.email"),
+        ("contact", "array_to_string(contact.email, ',')"),
+        ("contact", "list_filter(contact.email, lambda e: e <> '')"),
+        ("contact", "list_first(contact.email, lambda e: e <> '')"),
+        ("contact", "[lower(e) for e in contact.email]"),
+        ("contact", "[[e for w in words] for e in contact.email]"),
+        ("contact", "[c.city for c in [contact]]"),
+        ("contact", "select unnest(contact.email) as x from people"),
+        ("phones", "phones['home']"),
+        ("phones", "map_values(phones)"),
+        ("profile", "profile ->> 'name'"),
+        ("profile", "cast(profile as text)"),
+        ("name", "[name][1]"),
+        ("name", "[name for w in words]"),
+        ("name", "array_append(words, name)"),
+        ("name", "map(['name'], [name])"),
+        ("name", "json_object('name', name)"),
+        ("name", "json_array(name)"),
+        ("name", "try_cast(name as text)"),
+        ("name", "nvl2(id, name, '')"),
+        ("name", "select any_value(name) as x from people"),
+        ("name", "select name, unnest(words) as w from people"),
+    ] {
+        let report = check_released(field, value);
+        assert!(errors(&report).contains(&"E0501"), "{value}");
+    }
+}
+
+#[test]
+fn a_release_covers_what_is_computed_from_nested_values() {
+    for (field, value) in [
+        ("contact", "length(contact.email[1])"),
+        ("contact", "split_part(contact.email[1], '@', 2)"),
+        ("contact", "cardinality(contact.email)"),
+        ("contact", "[length(e) for e in contact.email]"),
+        ("contact", "[[e for e in words] for e in contact.email]"),
+        ("contact", "any_match(contact.email, lambda e: e like 'a%')"),
+        ("phones", "phones['home'] like '+31%'"),
+        ("profile", "json_type(profile)"),
+        ("name", "map_extract(map(['Ada'], [1]), name)"),
+        ("name", "nvl2(name, length(name), 0)"),
+    ] {
+        assert_errors(&check_released(field, value), &[], value);
+    }
+}
+
 #[test]
 fn a_release_covers_the_choice_of_rows() {
     let chosen = "  @step(name=Rich)\n    @do keep where pay > 50000\n    @do keep id\n";

@@ -358,7 +358,7 @@ pub fn unknown_function(span: DiagnosticSpan, name: &str, known: &[String]) -> D
         diagnostic,
         &lower,
         known,
-        "`runi docs functions.md` lists all functions",
+        "`runi docs reference/functions.md` lists all functions",
     )
 }
 

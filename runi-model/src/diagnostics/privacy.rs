@@ -138,7 +138,7 @@ pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic
     }
 }
 
-/// The values that a mask hides, as `docs/privacy.md` lists them.
+/// The values that a mask hides, as `docs/explanation/privacy.md` lists them.
 fn hidden_by(mask: &str) -> &'static str {
     match mask {
         "partial" => {

@@ -33,12 +33,24 @@ codes! {
     SHARED_RETRACTION = "E0422", "shared-retraction", Error;
     /// A sink cannot tell whether a row is older than the stored one that it replaces.
     UNORDERED_CHANGES = "E0436", "unordered-changes", Error;
+    /// Cutting a scenario at a `@materialize` could change its rows.
+    CANNOT_MATERIALIZE = "E0437", "cannot-materialize", Error;
     /// No sink and no later step reads the rows of a step.
     UNUSED_STEP = "W0412", "unused-step", Warning;
     /// Each interval appends rows that do not depend on the interval.
     REPEATED_APPEND = "W0413", "repeated-append", Warning;
     /// A condition includes `$end`, which belongs to the next interval.
     INCLUSIVE_END = "W0414", "inclusive-end", Warning;
+}
+
+/// Builds [`CANNOT_MATERIALIZE`].
+#[must_use]
+pub fn cannot_materialize(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&CANNOT_MATERIALIZE, span, message).with_help(help)
 }
 
 /// Builds [`REPEATED_APPEND`]. `unit` is that of the interval, such as `day`.

@@ -1,4 +1,4 @@
-//! Plugins: user code that adds functions, steps, formats and connectors. See `docs/plugins.md`.
+//! Plugins: user code that adds functions, steps, formats and connectors. See `docs/guides/plugins.md`.
 
 use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::scalar::Duration;

@@ -41,6 +41,7 @@ const STEP_TAGS: &[&str] = &[
     "contract",
     "release",
     "min_group",
+    "materialize",
     "resources",
 ];
 
@@ -140,6 +141,13 @@ fn body(text: &str, step: &StepUse) -> String {
         at += line.len();
     }
 
+    // A copy is not stored, but it keeps its contract.
+    if let Some(tag) = &step.materialize {
+        let contract = tag.value.text("contract");
+        let contract = contract.map(|name| format!("@contract({name})"));
+        body = body.replace(part(text, tag.range), &contract.unwrap_or_default());
+    }
+
     body.trim_end().to_owned()
 }
 
@@ -173,8 +181,7 @@ impl ScenarioParts {
             .zip(origin.text(&pipeline.origin.path))
             .ok_or_else(changed)?;
         let scenario = file
-            .scenarios
-            .iter()
+            .units()
             .find(|scenario| slug(&scenario.name.value) == pipeline.slug)
             .ok_or_else(changed)?;
 
@@ -199,8 +206,11 @@ impl ScenarioParts {
             };
             self.add_sink_reader(name, sink, contract);
             self.bindings.extend(
-                [format!("{}.{sink_name}", pipeline.slug), sink_name]
-                    .map(|key| ("sinks", key, name.to_owned())),
+                [
+                    format!("{}.{sink_name}", scenario.written_slug()),
+                    sink_name,
+                ]
+                .map(|key| ("sinks", key, name.to_owned())),
             );
             return Ok(());
         }
@@ -231,7 +241,7 @@ impl ScenarioParts {
                 )?;
                 self.bindings.push((
                     "sources",
-                    format!("{}.{own}", pipeline.slug),
+                    format!("{}.{own}", scenario.written_slug()),
                     own.to_owned(),
                 ));
             } else {

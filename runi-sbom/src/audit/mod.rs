@@ -8,9 +8,10 @@ mod vex;
 pub use advisories::AdvisoryDatabase;
 pub use vex::VexExceptions;
 
+use crate::ContentsError;
 use crate::artifact::Artifact;
 use crate::error::ArtifactError;
-use crate::{ArtifactTree, ContentsError};
+use runi_lang::workspace::ArtifactTree;
 use runi_lang::workspace::lock::{self, PackageLock};
 use runi_lang::workspace::manifest::{self, TrustSettings, WorkspaceManifest};
 use runi_lang::workspace::{FileTree, Workspace};

@@ -111,9 +111,10 @@ impl RetestTracker {
             return Ok(Err(runnable.errors));
         }
 
+        let pipelines = workspace.uncut(engine, runnable.pipelines);
         let suite = TestSuite {
             workspace,
-            pipelines: &runnable.pipelines,
+            pipelines: &pipelines,
             engine,
             root: &self.root,
         };

@@ -261,7 +261,7 @@ async function documentationSite() {
   const documentation = pathToFileURL(runi("docs")).href;
   for (const screen in SCREENS) {
     const page = await open(screen);
-    for (const name of ["index", "tutorial", "errors/E0102", "streams"]) {
+    for (const name of ["index", "tutorials/end-to-end", "errors/E0102", "guides/streams"]) {
       await page.goto(new URL(`${name}.html`, documentation).href);
       await inspect(page, `docs-${screen}-${path.basename(name)}`, "body script");
     }

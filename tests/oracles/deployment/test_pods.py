@@ -1,4 +1,4 @@
-"""Follows `docs/deployment.md` with the pods of the rendered chart, as `pods.py` emulates them."""
+"""Follows `docs/guides/deployment.md` with the pods of the rendered chart, as `pods.py` emulates them."""
 
 import json
 import shutil

@@ -61,7 +61,7 @@ def is_serving(port, ca):
 
 def traefik(directory, port, backend):
     """Runs Traefik with the configuration in the documentation."""
-    guide = (REPOSITORY / "docs/deployment.md").read_text()
+    guide = (REPOSITORY / "docs/guides/deployment.md").read_text()
     text = guide.split("## Proxies")[1].split("```yaml\n")[1].split("```")[0]
     text = text.replace("runi.example.com", "localhost")
     config = yaml.safe_load(text.replace("/etc/traefik", str(directory)))

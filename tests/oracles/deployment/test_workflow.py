@@ -135,7 +135,7 @@ trusted_root = "{tmp_path}/trusted_root.json"
 signing_config = "{tmp_path}/signing_config.json"
 """,
     )
-    guide = (REPOSITORY / "docs/deployment.md").read_text()
+    guide = (REPOSITORY / "docs/guides/deployment.md").read_text()
     orders.write("herds/orders.herd", re.search(r'name = "orders"[^`]*', guide)[0])
     orders.run("artifact", "keys", "trust", "ci", f"{IDENTITY}heads/main")
     orders.run("artifact", "keys", "trust", "ci-tags", f"{IDENTITY}tags/*")

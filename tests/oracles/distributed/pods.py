@@ -1,4 +1,4 @@
-"""Runs the pods of the JobSet in `docs/distributed.md` as processes, the way a kubelet would.
+"""Runs the pods of the JobSet in `docs/guides/distributed.md` as processes, the way a kubelet would.
 
 Each pod has its own machine and root file system, the user and the environment of its manifest, and
 the entry point of `packaging/Dockerfile`. Restarts and resource limits are not emulated.
@@ -43,7 +43,7 @@ class JobSet:
         self.working_directory = find(r"^WORKDIR (.*)", "packaging/Dockerfile")
 
         pattern = r"### Kubernetes.*?```yaml\n(.*?)```"
-        manifest = find(pattern, "docs/distributed.md", re.DOTALL)
+        manifest = find(pattern, "docs/guides/distributed.md", re.DOTALL)
         objects = {found["kind"]: found for found in yaml.safe_load_all(manifest)}
         self.claim = objects["PersistentVolumeClaim"]["metadata"]["name"]
 

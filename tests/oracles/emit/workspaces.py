@@ -1,4 +1,4 @@
-"""The workspaces that both emitters are tested with."""
+"""The workspaces that the emitters are tested with."""
 
 from pathlib import Path
 

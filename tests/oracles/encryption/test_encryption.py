@@ -1,4 +1,4 @@
-"""Decrypts Runi's output using only the format description in `docs/encryption.md`."""
+"""Decrypts Runi's output using only the format description in `docs/guides/encryption.md`."""
 
 import csv
 import json

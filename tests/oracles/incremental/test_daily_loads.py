@@ -104,8 +104,8 @@ Change = namedtuple("Change", "id shop amount changed_at gone")
 def deliveries(seed, days):
     """For each day, the files that arrive: a list of the number of a day and its rows.
 
-    The order of the loads must not matter. But tables forget deletions, and rows that have changed nothing, as `docs/language.md` says. So no
-    row arrives after one of those that is newer.
+    The order of the loads must not matter. But tables forget deletions, and rows that have changed nothing, as
+    `docs/reference/language/incremental.md` says. So no row arrives after one of those that is newer.
     """
     draw, files, latest, settled = random.Random(seed), {}, {}, {}
     seconds = iter(draw.sample(range(86_400), 86_400))

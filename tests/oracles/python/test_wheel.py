@@ -123,7 +123,9 @@ def test_the_guide_works(package, tmp_path):
     )
     names = {}
     for code in re.findall(
-        r"```python\n(.*?)```", (REPOSITORY / "docs/python.md").read_text(), re.DOTALL
+        r"```python\n(.*?)```",
+        (REPOSITORY / "docs/guides/python.md").read_text(),
+        re.DOTALL,
     ):
         exec(code, names)
     assert len(names["orders"]) == 4

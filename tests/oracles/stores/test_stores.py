@@ -404,6 +404,48 @@ def test_server_side_encryption(runi, bucket, tmp_path):
         ), (key, found)
 
 
+SIGNED = """Feature: Signed
+
+Scenario: Load
+  @source(type=csv, path="in/rows.csv", contract=Row) as rows
+  @sink(type=csv, path="s3://bucket/signed/rows.csv", contract=Row, name=text)
+  @sink(type=delta, path="s3://bucket/signed/table", contract=Row, name=table, mode=append)
+"""
+
+
+@pytest.mark.fast
+def test_signed_outputs(runi, bucket, tmp_path):
+    workspace = BucketWorkspace(runi, bucket, tmp_path / "workspace", SIGNED)
+    workspace.env |= {
+        "XDG_STATE_HOME": str(tmp_path / "state"),
+        "RUNI_KEY_PASSPHRASE": "correct horse",
+    }
+    workspace.write("in/rows.csv", "id,name\n1,Ann\n")
+    workspace.run("artifact", "keys", "generate", "runs")
+    workspace.run("run", "--sign")
+
+    def verify(name, *flags, exit=0):
+        url = f"{bucket.address}/signed/{name}"
+        return workspace.run("artifact", "verify", url, *flags, exit=exit)
+
+    assert "signed by `runs`" in verify("rows.csv")
+    assert "version 0 of" in verify("table/")
+    [data] = [key for key in bucket.keys("signed/table") if key.endswith(".parquet")]
+
+    bucket.put("signed/copy.csv", bucket.get("signed/rows.csv"))
+    assert "the signed content of" in verify("copy.csv", exit=1)
+
+    workspace.write("in/rows.csv", "id,name\n2,Bob\n")
+    workspace.run("run")
+    assert "its bytes were modified" in verify("rows.csv", exit=1)
+    assert "the last signed version is 0" in verify("table", exit=1)
+    verify("table", "--table-version", "0")
+
+    # The size in the log must not limit what is read.
+    bucket.put(data, bucket.get(data) + b"more")
+    assert ".parquet` was modified" in verify("table", "--table-version", "0", exit=1)
+
+
 def changes(draw, count, start=0):
     rows = (
         f"{draw.randrange(60)},{draw.choice(['Rome', 'São Paulo', 'a/b%', '='])},{at},{draw.choice(['true', 'false', ''])}\n"

@@ -1,4 +1,4 @@
-"""Reads the SQL cases in `golden/sql` and `docs/sql.md`. See `golden/README.md`."""
+"""Reads the SQL cases in `golden/sql` and `docs/reference/sql.md`. See `golden/README.md`."""
 
 import json
 import re
@@ -139,7 +139,7 @@ def json_array(row: str) -> str:
 def documented() -> list[Case]:
     """The rows of the reference's tables `| expression | Runi | DuckDB | PostgreSQL | reason |`."""
     found = []
-    for line in (REPOSITORY / "docs/sql.md").read_text().splitlines():
+    for line in (REPOSITORY / "docs/reference/sql.md").read_text().splitlines():
         cells = [cell.strip() for cell in re.split(r"(?<!\\)\|", line)[1:-1]]
         if len(cells) == 5 and cells[0].startswith("`"):
             expression, *answers, why = (

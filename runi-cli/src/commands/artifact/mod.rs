@@ -23,7 +23,7 @@ pub(crate) enum ArtifactCommand {
     Pull(pull::PullArgs),
     /// Pack an artifact into a tar archive
     Pack(pack::PackArgs),
-    /// Verify an artifact and its signatures
+    /// Verify an artifact, or a signed output of a run
     Verify(verify::VerifyArgs),
     /// Show an artifact's contents, or compare two artifacts
     Inspect(inspect::InspectArgs),

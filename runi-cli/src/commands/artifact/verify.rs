@@ -1,4 +1,4 @@
-//! `runi artifact verify`: compares an artifact and its signatures with the policy.
+//! `runi artifact verify`: compares an artifact or an output, and its signatures, with the policy.
 
 use crate::artifact::{in_directory, name, trust, verify_with_policy};
 use crate::cli::{DataFormat, GlobalArgs};
@@ -6,18 +6,26 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
+use runi_connectors::describe_content;
+use runi_connectors::object::ObjectStores;
+use runi_io::ErrorCategory;
+use runi_io::connector::STATE_DIRECTORY;
+use runi_io::source::DELTA_LOG;
+use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
+use runi_model::ir::is_bucket;
 use runi_sbom::{
-    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, TrustPolicy, verify_output,
+    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, OutputContent, SignedOutput,
+    TrustPolicy, verify_output,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Works offline. Keys and policy come from the current workspace's `Runi.toml`, never from the \
-artifact.
+Keys and policy come from the current workspace's `Runi.toml`, never from the artifact. An output \
+is read in full. Only registries and object stores need a network.
 
 Examples:
   runi artifact verify
@@ -25,10 +33,14 @@ Examples:
   runi artifact verify registry/orders --policy Runi.toml
   runi artifact verify out/orders.parquet")]
 pub(crate) struct VerifyArgs {
-    /// Artifact to verify, or an output file of `runi run --sign`
-    #[arg(value_name = "ARTIFACT", default_value = ".runi/artifact")]
-    pub artifact: String,
-    /// Signature bundle for an output file (default: search this directory's runs)
+    /// Artifact to verify, or the path or URL of a file, directory or Delta table that
+    /// `runi run --sign` has written
+    #[arg(value_name = "TARGET", default_value = ".runi/artifact")]
+    pub target: String,
+    /// Version of a Delta table, as listed by `runi table history` (default: the latest)
+    #[arg(long, value_name = "VERSION")]
+    pub table_version: Option<u64>,
+    /// Signature bundle for an output (default: search this directory's runs)
     #[arg(long, value_name = "FILE")]
     pub bundle: Option<PathBuf>,
     /// File with `[keys]` and `[policy]` (default: the workspace's Runi.toml)
@@ -44,23 +56,25 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let file = global.directory().join(&args.artifact);
-    if file.is_file() && file.extension().is_none_or(|extension| extension != "tar") {
-        return verify_file(&file, args, global, shell);
+    if let Some(path) = output_path(&args.target, global)? {
+        return exec_for_output(&path, args, global, shell);
     }
     if args.bundle.is_some() {
-        return Err(CommandError::ignored_flag("--bundle", "output files"));
+        return Err(CommandError::ignored_flag("--bundle", "outputs"));
+    }
+    if args.table_version.is_some() {
+        return Err(not_a_table());
     }
 
     let reference: ArtifactReference = args
-        .artifact
+        .target
         .parse()
-        .map_err(|reason| CommandError::usage(format!("`{}`: {reason}", args.artifact)))?;
+        .map_err(|reason| CommandError::usage(format!("`{}`: {reason}", args.target)))?;
     let reference = in_directory(&reference, global);
     if matches!(&reference.location, ArtifactLocation::Directory(path) if !path.exists()) {
         return Err(ArtifactError::NotFound(format!(
             "there is neither a file nor an artifact `{}`",
-            args.artifact
+            args.target
         ))
         .into());
     }
@@ -93,38 +107,132 @@ pub(super) fn exec(
     Ok(Exit::Problems)
 }
 
-/// Verifies an output of a run.
-fn verify_file(
-    file: &Path,
+fn not_a_table() -> CommandError {
+    CommandError::ignored_flag("--table-version", "Delta tables")
+}
+
+/// The URL or the resolved path of `target`. `None` unless it is an output rather than an artifact.
+fn output_path(target: &str, global: &GlobalArgs) -> Result<Option<PathBuf>, CommandError> {
+    if is_bucket(target) {
+        return Ok(Some(target.trim_end_matches('/').into()));
+    }
+
+    let path = global.directory().join(target);
+    let is_output = if path.is_file() {
+        path.extension().is_none_or(|extension| extension != "tar")
+    } else {
+        is_dataset_directory(&path)
+    };
+    if !is_output {
+        return Ok(None);
+    }
+
+    let resolved = path.canonicalize();
+    resolved.map(Some).map_err(CommandError::io("read", &path))
+}
+
+/// Whether a directory has the log of a table, the state of a dataset, a partition or a data file.
+fn is_dataset_directory(path: &Path) -> bool {
+    let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        name == DELTA_LOG
+            || name == STATE_DIRECTORY
+            || name.contains('=')
+            || name.starts_with("part-")
+    })
+}
+
+/// The object stores of the selected environment. Outside of a workspace, only environment
+/// variables configure them.
+fn object_stores(global: &GlobalArgs) -> Result<ObjectStores, CommandError> {
+    if global.env.is_none() && WorkingCopy::find(global.directory()).is_none() {
+        return Ok(ObjectStores::default());
+    }
+
+    let (root, workspace) = (workspace::root(global)?, workspace::open(global)?);
+    Ok(workspace::connector_settings(global, &workspace, &root).object_stores())
+}
+
+/// The result of verifying an output.
+struct OutputVerdict {
+    /// `None` unless it is a table whose log can be read.
+    version: Option<u64>,
+    /// The signature, or the reason why there is none.
+    signature: Result<SignedOutput, String>,
+}
+
+fn check_output(
+    path: &Path,
     args: &VerifyArgs,
     global: &GlobalArgs,
-    shell: &Shell,
-) -> Result<Exit, CommandError> {
-    let bundle = args
-        .bundle
-        .as_ref()
-        .map(|path| global.directory().join(path));
-    let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
+) -> Result<OutputVerdict, CommandError> {
     let trust = TrustPolicy {
         purpose: SignaturePurpose::Outputs,
         ..trust(args.policy.as_deref(), global)?
     };
-    let found = verify_output(file, bundle.as_deref(), &root, &trust)?;
+    let stores = if is_bucket(&args.target) {
+        object_stores(global)?
+    } else {
+        ObjectStores::default()
+    };
+
+    let rejected = |reason: String| OutputVerdict {
+        version: None,
+        signature: Err(reason),
+    };
+    let manifest = match describe_content(&stores, path, args.table_version) {
+        Ok(Some(manifest)) => manifest,
+        Ok(None) => return Ok(rejected("no data is stored there".to_owned())),
+        Err(error) if error.category() == ErrorCategory::Data => {
+            return Ok(rejected(error.to_string()));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let version = manifest.table().map(|table| table.version);
+    if args.table_version.is_some() && version.is_none() {
+        return Err(not_a_table());
+    }
+
+    let bundle = args.bundle.as_ref().map(|it| global.directory().join(it));
+    let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
+    let output = OutputContent {
+        name: path.to_string_lossy().into_owned(),
+        manifest,
+    };
+    let signature = verify_output(&output, bundle.as_deref(), &root, &trust)?;
+    Ok(OutputVerdict {
+        version,
+        signature: signature.map_err(|reason| reason.to_string()),
+    })
+}
+
+/// Verifies an output of a run.
+fn exec_for_output(
+    path: &Path,
+    args: &VerifyArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let OutputVerdict { version, signature } = check_output(path, args, global)?;
 
     if args.format == DataFormat::Json {
-        let (key, run) = found.as_ref().map_or((None, None), |signed| {
-            (Some(&signed.key), Some(&signed.predicate))
-        });
+        let signed = signature.as_ref().ok();
         shell.print_json(&json!({
-            "file": args.artifact,
-            "passed": found.is_ok(),
-            "key": key,
-            "run": run,
-            "reason": found.as_ref().err().map(ToString::to_string),
+            "file": args.target,
+            "version": version,
+            "passed": signed.is_some(),
+            "key": signed.map(|signed| &signed.key),
+            "run": signed.map(|signed| &signed.predicate),
+            "reason": signature.as_ref().err(),
         }))?;
     }
 
-    match found {
+    let target = match version {
+        Some(version) => format!("version {version} of `{}`", args.target),
+        None => format!("`{}`", args.target),
+    };
+    match signature {
         Ok(signed) => {
             let text = |key: &str| {
                 signed
@@ -144,13 +252,12 @@ fn verify_file(
             shell.status(
                 StatusTone::Good,
                 "Verified",
-                &format!("`{}`: {run}, signed by `{}`", args.artifact, signed.key),
+                &format!("{target}: {run}, signed by `{}`", signed.key),
             );
             Ok(Exit::Ok)
         }
         Err(reason) => {
-            let error =
-                CommandError::problems(format!("`{}` is not verified: {reason}", args.artifact));
+            let error = CommandError::problems(format!("{target} is not verified: {reason}"));
             shell.error(&error.explained(NOT_VERIFIED.id));
             Ok(Exit::Problems)
         }

@@ -116,7 +116,7 @@ pub(super) fn exec(
     }
 
     for loss in &exported.losses {
-        shell.warn(&format!("not exported: {}: {}", loss.at, loss.message));
+        shell.warn(&format!("not exported: {loss}"));
     }
     Ok(Exit::Ok)
 }

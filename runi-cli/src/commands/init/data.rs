@@ -253,7 +253,7 @@ impl SampledDataset {
         }
 
         for loss in &imported.losses {
-            shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
+            shell.warn(&format!("not imported: {loss}"));
         }
 
         let text = write::file(&imported.contracts)

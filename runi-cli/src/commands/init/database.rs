@@ -146,7 +146,7 @@ fn workspace(
         settings,
     } = origin;
     for loss in &imported.losses {
-        shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
+        shell.warn(&format!("not imported: {loss}"));
     }
 
     let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");

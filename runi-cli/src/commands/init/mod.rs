@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 Examples:
   runi init
   runi init demo --template empty
+  runi init bank --template finance
   runi init shop --from data/orders.csv
   runi init shop --from postgres://ann@localhost/shop
   runi init shop --from kafka://localhost:9092")]
@@ -86,6 +87,38 @@ const TEMPLATES: &[WorkspaceTemplate] = &[
             "Runi.toml",
             "contracts/README.md",
             "features/README.md"
+        ]
+    ),
+    template!(
+        "finance",
+        "FINOS FDC3 and CDM contracts, with mappings between them",
+        [
+            ".gitignore",
+            "README.md",
+            "Runi.toml",
+            "contracts/cdm.contract",
+            "contracts/fdc3.contract",
+            "contracts/internal.contract",
+            "contracts/outbound.contract",
+            "data/cdm/parties.jsonl",
+            "data/cdm/persons.jsonl",
+            "data/cdm/securities.jsonl",
+            "data/cdm/trades.jsonl",
+            "data/executions.csv",
+            "data/fdc3/contacts.jsonl",
+            "data/fdc3/instruments.jsonl",
+            "data/fdc3/organizations.jsonl",
+            "data/fdc3/trades.jsonl",
+            "data/security_master.csv",
+            "features/instruments.dsl",
+            "features/parties.dsl",
+            "features/trades.dsl",
+            "golden/cdm_parties.jsonl",
+            "golden/cdm_securities.jsonl",
+            "golden/cdm_trades.jsonl",
+            "golden/fdc3_instruments.jsonl",
+            "golden/fdc3_organizations.jsonl",
+            "golden/fdc3_trades.jsonl",
         ]
     ),
 ];

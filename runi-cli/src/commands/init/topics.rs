@@ -69,7 +69,7 @@ pub(super) fn infer(
         }
 
         for loss in &imported.losses {
-            shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
+            shell.warn(&format!("not imported: {loss}"));
         }
         contract
             .fields

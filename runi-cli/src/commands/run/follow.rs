@@ -7,11 +7,10 @@ use crate::render::profile::profile_table;
 use crate::render::run::batch_line;
 use crate::shell::{Shell, StatusTone};
 use crate::telemetry::TelemetryExporter;
-use runi_engine::run::{RunOptions, RunOutcome, RunProfile, follow};
+use runi_engine::run::{RunOptions, RunOutcome, RunProfile, follow_all};
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use serde::Serialize;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Rejects flags that do not apply to the selected scenarios.
 pub(crate) fn check_flags(
@@ -84,8 +83,7 @@ fn print_batch(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
     }
 }
 
-/// Runs each stream on its own thread. If one fails permanently, all of them stop, so that the
-/// failure is noticed.
+/// Runs the streams until they are interrupted, or one of them fails permanently.
 pub(crate) fn exec(
     pipelines: &[Pipeline],
     options: &RunOptions,
@@ -93,49 +91,19 @@ pub(crate) fn exec(
     exports: &mut TelemetryExporter<'_>,
     global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Exit, CommandError> {
-    let (sender, batches) = std::sync::mpsc::sync_channel(1);
-    std::thread::scope(|scope| {
-        let mut streams = Vec::new();
-        for pipeline in pipelines
-            .iter()
-            .filter(|pipeline| pipeline.stream.is_some())
-        {
-            shell.status(
-                StatusTone::Note,
-                "Following",
-                &format!("`{}`; Ctrl-C stops it", pipeline.slug),
-            );
-            let sender = sender.clone();
-            streams.push(scope.spawn(move || {
-                // The receiver outlives all streams.
-                let category = follow(pipeline, options, &mut |outcome, wait| {
-                    _ = sender.send((outcome, wait))
-                });
-                options.interrupt.store(true, Relaxed);
-                category
-            }));
-        }
-        drop(sender);
+) -> Exit {
+    for Pipeline { slug, .. } in pipelines.iter().filter(|it| it.stream.is_some()) {
+        let text = format!("`{slug}`; Ctrl-C stops it");
+        shell.status(StatusTone::Note, "Following", &text);
+    }
 
-        for (outcome, wait) in batches {
-            exports.batch(&outcome.record);
-            print_batch(&outcome, is_json, shell);
-            print_errors(&outcome, global, shell);
-            if let Some(wait) = wait {
-                print_retry(&outcome.record.slug, wait, shell);
-            }
+    let failure = follow_all(pipelines, options, &mut |outcome, wait| {
+        exports.batch(&outcome.record);
+        print_batch(&outcome, is_json, shell);
+        print_errors(&outcome, global, shell);
+        if let Some(wait) = wait {
+            print_retry(&outcome.record.slug, wait, shell);
         }
-
-        // Join every thread, and report the first failure.
-        let mut failure = None;
-        for stream in streams {
-            let exit = match stream.join() {
-                Ok(category) => category.map(Exit::from),
-                Err(_) => Some(Exit::Problems),
-            };
-            failure = failure.or(exit);
-        }
-        Ok(failure.unwrap_or(Exit::Ok))
-    })
+    });
+    failure.map_or(Exit::Ok, Exit::from)
 }

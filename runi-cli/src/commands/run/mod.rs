@@ -5,6 +5,7 @@ mod follow;
 mod preview;
 mod reporter;
 mod service;
+mod sign;
 
 use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs, values};
 use crate::error::{CommandError, Exit};
@@ -14,7 +15,6 @@ use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
 use crate::render::status::run_name;
-use crate::resource_limits::default_memory_limit;
 use crate::shell::{Shell, StatusTone, write_stderr};
 use crate::status::loaded_intervals;
 use crate::telemetry::TelemetryExporter;
@@ -22,19 +22,19 @@ use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
 use reporter::RunReporter;
 use runi_diff::DiffRequest;
+use runi_embed::limits::{default_jobs, default_memory_limit};
 use runi_engine::run::{RunOptions, RunOutcome};
 use runi_engine::runner::{Requester, Runner, RunnerRequest, RunnerSummary, stale_intervals};
 use runi_io::alerts::send_not_started;
 use runi_io::commit::RecoveredCommits;
 use runi_io::dataset::Resolution;
 use runi_lang::workspace::manifest::SignaturePurpose;
-use runi_lang::workspace::{MissingRequirements, RunnableScenarios};
-use runi_model::ir::{Pipeline, SinkNode};
-use runi_model::record::{NotRun, NotRunReason, RunRecord, RunStatus};
-use runi_sbom::{
-    Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, record_last_version, sign_outputs,
-};
+use runi_lang::workspace::{ArtifactTree, MissingRequirements, RunnableScenarios};
+use runi_model::ir::Pipeline;
+use runi_model::record::{NotRun, NotRunReason, RunRecord};
+use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, record_last_version};
 use serde_json::{Value, json};
+use sign::{OutputSigner, overwrites_signable_output};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -150,8 +150,8 @@ pub(crate) struct RunArgs {
     /// Wait while another run writes the same outputs
     #[arg(long)]
     pub wait: bool,
-    /// Sign the output files with this key (default: the only trusted one); fresh ones are written
-    /// again
+    /// Sign the files, directories and Delta tables of each run with this key (default: the only
+    /// trusted one); fresh overwrites are written again
     #[arg(
         long,
         value_name = "KEY",
@@ -241,7 +241,7 @@ pub(super) fn exec(
     configure(&mut options, args, global);
     follow::check_flags(args, global, pipelines)?;
 
-    let request = request(args, global, pipelines);
+    let request = request(args, global, pipelines, &options);
     if args.is_preview() {
         let plans = Runner::new(pipelines, &options, &request)?.preview();
         preview::print(&plans, &options, args, global, shell)?;
@@ -256,7 +256,8 @@ pub(super) fn exec(
     }
     let mut exports = TelemetryExporter::new(&workspace, &root, pipelines, shell);
     if args.follow {
-        return follow::exec(pipelines, &options, is_json, &mut exports, global, shell);
+        let exit = follow::exec(pipelines, &options, is_json, &mut exports, global, shell);
+        return Ok(exit);
     }
 
     let executors = Executors::start(&args.distribution, &workspace, &options, global, shell)?;
@@ -278,9 +279,9 @@ pub(super) fn exec(
     if (args.force || args.full_refresh) && summary.category().is_none() {
         suggest_downstream(&workspace, pipelines, global, shell);
     }
-    if let Some((name, key)) = &key {
-        sign_runs(&summary, &root, name, key, shell)?;
-    }
+    let signing_failure = key.and_then(|(key_name, key)| {
+        OutputSigner::new(&key_name, &key, &options, shell).sign_all(pipelines, &summary)
+    });
     if is_json {
         let mut report = to_json(&summary, args);
         if global.slice.is_some() && summary.category().is_none() {
@@ -289,7 +290,7 @@ pub(super) fn exec(
         shell.print_json(&report)?;
     }
 
-    let failure = summary.category().map(Exit::from);
+    let failure = summary.category().map(Exit::from).or(signing_failure);
     Ok(failure.unwrap_or(recovery::exit_code(&recovered)))
 }
 
@@ -303,14 +304,18 @@ fn note_local_streams(args: &RunArgs, pipelines: &[Pipeline], shell: &Shell) {
     }
 }
 
-fn request(args: &RunArgs, global: &GlobalArgs, pipelines: &[Pipeline]) -> RunnerRequest {
-    let is_local_file =
-        |sink: &SinkNode| !sink.location.format.is_table() && sink.location.scheme().is_none();
+fn request(
+    args: &RunArgs,
+    global: &GlobalArgs,
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+) -> RunnerRequest {
     let must_run = |pipeline: &&Pipeline| {
         // A cluster has decided on the run. Only the datasets know whether an interval is done.
         let is_assigned = global.slice.is_some() && pipeline.interval.is_none();
         // A signature attests a run, and the run log is no proof of an earlier one.
-        let is_signed = args.sign.is_some() && pipeline.sinks.iter().any(is_local_file);
+        let is_signed =
+            args.sign.is_some() && overwrites_signable_output(pipeline, &options.connectors);
         is_assigned || args.repeat || is_signed || args.accept_gaps && pipeline.has_checkpoints()
     };
 
@@ -477,9 +482,6 @@ fn signing_key(
     keys::load(name, "--sign=", SignaturePurpose::Outputs, &settings).map(Some)
 }
 
-/// The least memory for each of the default number of jobs, in bytes.
-const MEMORY_PER_JOB: usize = 256 << 20;
-
 /// The value of `--jobs`, or its default.
 fn jobs(args: &RunArgs, global: &GlobalArgs) -> Result<usize, CommandError> {
     if let Some(jobs) = args.jobs {
@@ -492,8 +494,7 @@ fn jobs(args: &RunArgs, global: &GlobalArgs) -> Result<usize, CommandError> {
 
     let variable = std::env::var("RUNI_JOBS").unwrap_or_default();
     if variable.is_empty() {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        return Ok(cores.min(args.memory_limit() / MEMORY_PER_JOB).max(1));
+        return Ok(default_jobs(args.memory_limit()));
     }
 
     let jobs = variable.parse::<NonZeroUsize>().map_err(|_| {
@@ -528,34 +529,6 @@ fn configure(options: &mut RunOptions, args: &RunArgs, global: &GlobalArgs) {
 
     options.interrupt = interrupt_flag();
     enforce_shutdown_timeout(Arc::clone(&options.interrupt));
-}
-
-fn sign_runs(
-    summary: &RunnerSummary,
-    root: &Path,
-    name: &str,
-    key: &ArtifactSigner,
-    shell: &Shell,
-) -> Result<(), CommandError> {
-    for outcome in summary
-        .runs
-        .iter()
-        .filter(|outcome| outcome.record.status == RunStatus::Succeeded)
-    {
-        if let Some(path) = sign_outputs(root, &outcome.record, key)? {
-            shell.status(
-                StatusTone::Good,
-                "Signed",
-                &format!(
-                    "the outputs of `{}` with the key `{name}`: `{}`",
-                    outcome.record.slug,
-                    path.display()
-                ),
-            );
-        }
-    }
-
-    Ok(())
 }
 
 /// Tells a cluster which intervals are loaded, and for which of them it has to start further runs. A

@@ -94,7 +94,7 @@ pub(super) fn base_fingerprints(
     };
     Ok(collect(&TestSuite {
         workspace: &workspace,
-        pipelines: &pipelines,
+        pipelines: &workspace.uncut(&*engine, pipelines),
         engine: &*engine,
         root,
     }))

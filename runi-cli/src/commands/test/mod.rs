@@ -300,9 +300,10 @@ fn with_suite<T>(
     if let Some(artifact) = artifact {
         artifact.apply_plan(&workspace, &mut selected.pipelines)?;
     }
+    let pipelines = workspace.uncut(&*workspace::engine(), selected.pipelines);
     work(&TestSuite {
         workspace: &workspace,
-        pipelines: &selected.pipelines,
+        pipelines: &pipelines,
         engine: &*workspace::engine(),
         root: &root,
     })

@@ -32,7 +32,7 @@ struct Account {
 }
 
 impl Account {
-    /// Most permissions imply `read:runs`; see `docs/cluster.md`.
+    /// Most permissions imply `read:runs`; see `docs/guides/cluster.md`.
     fn has(&self, permission: Permission, target: usize) -> bool {
         let implies_read = |held: &Permission| {
             !matches!(

@@ -1,4 +1,4 @@
-//! Key rotation, key wrapping and backups, and the runbooks of `docs/runbooks.md`.
+//! Key rotation, key wrapping and backups, and the runbooks of `docs/guides/runbooks.md`.
 
 use super::ownership::{ROWS, Team, copy};
 use super::{Cluster, SERVER, errors};

@@ -219,9 +219,10 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
 
 fn check_stream_metrics(cluster: &Cluster) {
     let metrics = cluster.metrics();
-    let documented =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/telemetry.md"))
-            .unwrap();
+    let documented = std::fs::read_to_string(
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/telemetry.md"),
+    )
+    .unwrap();
     let names = regex::Regex::new(r"\bruni_stream_[a-z_]+").unwrap();
     // Only a stream that follows a PostgreSQL table retains bytes.
     let names = names

@@ -107,7 +107,7 @@ fn every_shipped_metric_exists(metrics: &str) {
     for file in [
         "packaging/monitoring/alerts.yml",
         "packaging/monitoring/dashboard.json",
-        "docs/telemetry.md",
+        "docs/guides/telemetry.md",
     ] {
         let text =
             std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file))

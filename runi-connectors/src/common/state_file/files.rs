@@ -20,6 +20,7 @@ use runi_io::dataset::{
     DatasetSpec, Fingerprint, LoadAction, LoadId, ReplacedRows, RowIntegrity, StateConflict,
     StoredDataset, TargetChanges,
 };
+use runi_io::digests::digest_of;
 use runi_io::path::{is_directory, relocate};
 use runi_io::sink::{BatchIdentity, CommitOutcome, LocalEffect, OutputSummary, SinkSpec};
 use runi_io::source::{ReadOptions, Source, SourceSpec};
@@ -27,7 +28,7 @@ use runi_model::interval::Interval;
 use runi_model::ir::{is_bucket, is_interval_template, is_partition_file};
 use runi_model::record::{NotWritten, RowChanges};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -229,6 +230,43 @@ pub(crate) fn count_rows(
 
     let spec = SourceSpec::of(&location.path, location, None, target.root);
     count_source(source.read(&spec, &ReadOptions::default()))
+}
+
+/// Whether a directory still has the files for which a load has reported the digest `written`.
+/// `files` has the digest of each of its files, by name.
+pub(crate) fn has_written_files(
+    stores: &ObjectStores,
+    target: &StateTarget<'_>,
+    files: &BTreeMap<&str, String>,
+    written: &str,
+) -> Result<bool, StorageError> {
+    let all = || files.iter().map(|(name, digest)| (*name, digest.as_str()));
+    if written == digest_of(all()) || written == digest_of(std::iter::empty()) {
+        return Ok(!files.is_empty());
+    }
+
+    // The load has kept other files. The witness tells which ones belong to an interval.
+    let stored = load(stores, target)?;
+    let Witness(witness) = Witness::of(stored.state.as_ref());
+    let mut intervals: BTreeMap<LoadId, Vec<(&str, &str)>> = BTreeMap::new();
+    for (name, digest) in all() {
+        if let Some(owner) = witness.get(&key_of(name)).and_then(|entry| entry.load) {
+            intervals.entry(owner).or_default().push((name, digest));
+        }
+    }
+    if intervals
+        .into_values()
+        .any(|owned| written == digest_of(owned.into_iter()))
+    {
+        return Ok(true);
+    }
+
+    // Any other load must be the last one of its writer, and no other tool may have followed it.
+    let writers = stored.state.iter().flat_map(|state| state.writers.values());
+    let is_last_load = writers
+        .filter_map(|writer| writer.load_of(None))
+        .any(|last| last.output == Fingerprint::of([written]));
+    Ok(is_last_load && stored.integrity == RowIntegrity::Intact)
 }
 
 fn total_rows<'a>(entries: impl Iterator<Item = &'a FileEntry>) -> u64 {

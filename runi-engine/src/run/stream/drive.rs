@@ -62,6 +62,43 @@ pub fn follow(
     follow_watched(pipeline, options, on_batch, &mut |_| {})
 }
 
+/// Follows each stream among `pipelines` on a thread of its own, and calls `on_batch` on this one. If
+/// a stream fails permanently, all of them stop, so that the failure is noticed. Returns the category
+/// of the first failure.
+pub fn follow_all(
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+    on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>),
+) -> Option<ErrorCategory> {
+    let (sender, batches) = std::sync::mpsc::sync_channel(1);
+
+    std::thread::scope(|scope| {
+        let mut streams = Vec::new();
+        for pipeline in pipelines.iter().filter(|it| it.stream.is_some()) {
+            let sender = sender.clone();
+            streams.push(scope.spawn(move || {
+                // The receiver outlives all streams.
+                let category = follow(pipeline, options, &mut |outcome, wait| {
+                    _ = sender.send((outcome, wait));
+                });
+                options.interrupt.store(true, Relaxed);
+                category
+            }));
+        }
+        drop(sender);
+
+        for (outcome, wait) in batches {
+            on_batch(outcome, wait);
+        }
+
+        // A thread that has panicked has printed its message.
+        let results = streams.into_iter().map(|stream| stream.join());
+        results.fold(None, |first, result| {
+            first.or(result.unwrap_or(Some(ErrorCategory::Data)))
+        })
+    })
+}
+
 /// Like [`follow`], but also calls `on_step` with the stream's metrics after every successful step,
 /// including idle ones.
 pub fn follow_watched(

@@ -194,8 +194,9 @@ impl<'p> StreamRunner<'p> {
             self.open = None;
         }
         if let Some(open) = &mut self.open {
+            let run_id = &outcome.record.run_id;
             open.outputs
-                .committed(&batch, self.pipeline, &self.options, self.mode);
+                .committed(&batch, run_id, self.pipeline, &self.options, self.mode);
             if let Some(change_stream) = &open.change_stream {
                 change_stream.committed(self.mode);
             }

@@ -278,6 +278,7 @@ impl StreamOutputs {
     pub(super) fn committed(
         &mut self,
         batch: &StreamBatch,
+        run_id: &str,
         pipeline: &Pipeline,
         options: &RunOptions,
         mode: StreamMode,
@@ -322,7 +323,7 @@ impl StreamOutputs {
             // If one of these steps fails, the rows are still correct, and `runi table` can do its
             // work.
             let done = if is_due {
-                self.maintain(&sink.name, maintenance, &target, &options.interrupt)
+                self.maintain(&sink.name, run_id, maintenance, &target, &options.interrupt)
             } else if starts_early
                 && sink.mode == WriteMode::Append
                 && !self.compactions.contains_key(&sink.name)
@@ -342,16 +343,17 @@ impl StreamOutputs {
     fn maintain(
         &mut self,
         sink: &str,
+        run_id: &str,
         maintenance: &dyn TableMaintenance,
         target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError> {
         let combined = match self.compactions.entry(sink.to_owned()) {
             Entry::Occupied(started) if !started.get().is_ready() => Ok(()),
-            Entry::Occupied(started) => started.remove().commit(),
+            Entry::Occupied(started) => started.remove().commit(run_id),
             Entry::Vacant(_) => maintenance
                 .start_compaction(target, interrupt)
-                .and_then(PendingCompaction::commit),
+                .and_then(|started| started.commit(run_id)),
         };
         maintenance.expire_versions(target, interrupt).and(combined)
     }

@@ -22,6 +22,7 @@ mod increments;
 mod json_values;
 mod keys;
 mod labels;
+mod materialize;
 mod outputs;
 mod partitions;
 mod profiles;

@@ -7,6 +7,8 @@ use arrow::array::Array;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use runi_connectors::delta::MaintenanceTask;
 use runi_engine::run::{RunOptions, StreamMode, StreamRunner};
+use runi_io::connector::{PublishedContent, RunOutput};
+use runi_model::ir::{DataLocation, StorageFormat};
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 use test_support::number;
@@ -71,6 +73,36 @@ fn step(stream: &mut StreamRunner<'_>, topic: &Topic, id: u64, key: u64) {
             .error
             .is_none()
     );
+}
+
+#[test]
+fn a_run_publishes_the_version_of_its_compaction() {
+    let step_line = "@step(name=Columns)\n  @do select id, who, at, amount from events";
+    let (fixture, topic) = (fixture(&[step_line, ADDED]), Topic::default());
+    let pipeline = with_logs(&fixture);
+    let options = often(&fixture, &topic);
+
+    let mut last = None;
+    for id in 0..10 {
+        topic.add(0, [event(id, "user", id, 1)]);
+        let mut stream = StreamRunner::new(&pipeline, options.clone(), StreamMode::CatchUp);
+        last = stream.step(Duration::ZERO, &mut |_| {});
+    }
+    assert!(fixture.text(&entry("out/added", 10)).contains("OPTIMIZE"));
+
+    let record = last.unwrap().record;
+    let location = DataLocation::new("out/added", StorageFormat::Delta);
+    let connector = options.connectors.get(&location).unwrap();
+    let content = connector.describer().unwrap().describe(&RunOutput {
+        root: &options.root,
+        location: &location,
+        run_id: &record.run_id,
+        digest: Some(record.outputs[0].digest.as_str()),
+    });
+    let Ok(PublishedContent::Found(manifest)) = &content else {
+        panic!("{content:?}");
+    };
+    assert_eq!(manifest.table().unwrap().version, 10);
 }
 
 #[test]

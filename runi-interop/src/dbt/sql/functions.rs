@@ -20,7 +20,7 @@ const PORTABLE_FUNCTIONS: &str = "abs any_value avg bool_and bool_or btrim char_
      string_agg strpos sum translate upper var_pop var_samp";
 
 /// The functions whose results in Runi can differ from those in DuckDB or PostgreSQL. All others are
-/// tested against these databases; see `docs/sql.md`.
+/// tested against these databases; see `docs/reference/sql.md`.
 const DIVERGENT_FUNCTIONS: [&str; 4] = [
     "generate_series",
     "regexp_matches",

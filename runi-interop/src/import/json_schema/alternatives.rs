@@ -3,9 +3,12 @@
 
 use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
+use super::nested::dropped_keywords;
+use super::nulls::is_only_null;
 use super::types::{SchemaPosition, SchemaReader};
 use crate::document::{DocumentNode, DocumentValue};
 use runi_model::types::DataType;
+use std::collections::BTreeSet;
 
 /// The alternatives of a schema, once resolved.
 pub(super) enum SchemaAlternatives {
@@ -75,7 +78,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 .collect();
             let (nulls, others): (Vec<SchemaRef<'f>>, Vec<SchemaRef<'f>>) = alternatives
                 .into_iter()
-                .partition(|alternative| is_null(alternative.node));
+                .partition(|alternative| is_only_null(self.files, *alternative));
             nullable |= !nulls.is_empty();
             match others.as_slice() {
                 [] => {}
@@ -121,20 +124,7 @@ impl<'f> SchemaReader<'_, 'f> {
             return ty;
         }
 
-        let mut types: Vec<DataType> = Vec::new();
-        for alternative in alternatives {
-            let (ty, _) = self.nested_type(
-                &[*alternative],
-                SchemaPosition {
-                    depth: position.depth.max(1),
-                    ..position
-                },
-            );
-            if !types.contains(&ty) {
-                types.push(ty);
-            }
-        }
-
+        let types = self.distinct_types(alternatives, position);
         let count = alternatives.len();
         let names: Vec<String> = types.iter().map(short).collect();
         let structs = types.len() > 1 && types.iter().all(|ty| matches!(ty, DataType::Struct(_)));
@@ -177,6 +167,52 @@ impl<'f> SchemaReader<'_, 'f> {
             }
         }
     }
+
+    /// The types of the alternatives. An enum can have an alternative for each of its values, to
+    /// describe it, so what they lose is reported only once.
+    fn distinct_types(
+        &mut self,
+        alternatives: &[SchemaRef<'f>],
+        position: SchemaPosition<'_, 'f>,
+    ) -> Vec<DataType> {
+        let position = SchemaPosition {
+            depth: position.depth.max(1),
+            ..position
+        };
+
+        let mut types: Vec<DataType> = Vec::new();
+        let mut dropped: BTreeSet<String> = BTreeSet::new();
+        let mut first_with_loss: Option<SchemaRef<'f>> = None;
+        for &alternative in alternatives {
+            let ty = if lists_values(alternative.node) {
+                let mut merged =
+                    MergedSchema::new(self.reader, self.files, &[alternative], position.path);
+                let ty = self.convert_type(&mut merged, alternative, position);
+
+                dropped.extend(dropped_keywords(&merged, position.path));
+                if first_with_loss.is_none() && !dropped.is_empty() {
+                    first_with_loss = Some(alternative);
+                }
+                ty
+            } else {
+                self.nested_type(&[alternative], position)
+            };
+
+            if !types.contains(&ty) {
+                types.push(ty);
+            }
+        }
+
+        if let Some(at) = first_with_loss {
+            let message = format!(
+                "an enum keeps only its values; dropped: {}",
+                Vec::from_iter(dropped).join(", ")
+            );
+            self.add_loss(at, position.path, message);
+        }
+
+        types
+    }
 }
 
 /// A short name of a type, for messages.
@@ -190,9 +226,8 @@ fn short(ty: &DataType) -> String {
     }
 }
 
-fn is_null(node: &DocumentNode) -> bool {
-    node.get("type").and_then(DocumentNode::text) == Some("null")
-        || node.get("const").is_some_and(DocumentNode::is_null)
+fn lists_values(node: &DocumentNode) -> bool {
+    node.get("enum").is_some() || node.get("const").is_some()
 }
 
 /// Whether an alternative only adds conditions, such as `required`.

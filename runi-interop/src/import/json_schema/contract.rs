@@ -3,6 +3,7 @@
 use super::alternatives::SchemaAlternatives;
 use super::files::{SchemaFiles, SchemaRef};
 use super::merged::MergedSchema;
+use super::nulls::accepts_null;
 use super::rules::FieldDraft;
 use super::types::{SchemaAncestors, SchemaPosition, SchemaReader, kinds};
 use super::{MAX_DEPTH, MAX_PARTS, rules};
@@ -156,12 +157,11 @@ impl<'f> SchemaReader<'_, 'f> {
                 ancestors: Some(&ancestors),
             };
             let nullable = self.field(&schemas, &mut draft, position);
-            if required.contains(name) && !nullable {
-                draft.field.rules.required = draft.field.rules.required.or(Some(None));
-            }
+            let is_required = required.contains(name) || draft.field.rules.required.is_some();
+            draft.field.rules.required = (is_required && !nullable).then_some(None);
 
             let own = rules::apply_field_extensions(self.reader, &schemas, &mut draft.field, name);
-            if !own && required.contains(name) && nullable {
+            if !own && is_required && nullable {
                 self.add_loss(
                     at,
                     name,
@@ -283,8 +283,10 @@ impl<'f> SchemaReader<'_, 'f> {
     ) -> bool {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
-        let (ty, nullable) = self.convert_type(&mut merged, at, position);
-        draft.field.ty = ty;
+        let nullable = accepts_null(self.files, &merged);
+        merged.read_all("nullable");
+
+        draft.field.ty = self.convert_type(&mut merged, at, position);
         self.rules(&mut merged, draft, position.path);
         nullable
     }

@@ -7,6 +7,7 @@
 //! contract      converts an object to a contract, as deep as the limits allow
 //! types         finds the type of a merged schema; scalars and nested contain the details
 //! alternatives  `oneOf` and `anyOf`
+//! nulls         whether a value can be null
 //! rules         everything else about a field: bounds, patterns, defaults, descriptions
 //! ```
 //!
@@ -21,6 +22,7 @@ mod contract;
 mod files;
 mod merged;
 mod nested;
+mod nulls;
 mod rules;
 mod scalars;
 mod types;

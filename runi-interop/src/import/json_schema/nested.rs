@@ -11,23 +11,17 @@ use runi_model::types::DataType;
 use std::collections::HashMap;
 
 impl<'f> SchemaReader<'_, 'f> {
-    /// The type of a nested value, and whether it can be null. All other keywords are reported as
-    /// losses.
+    /// The type of a nested value. All other keywords are reported as losses.
     pub(super) fn nested_type(
         &mut self,
         schemas: &[SchemaRef<'f>],
         position: SchemaPosition<'_, 'f>,
-    ) -> (DataType, bool) {
+    ) -> DataType {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
-        let (ty, nullable) = self.convert_type(&mut merged, at, position);
-        let name = position.path.rsplit('.').next().unwrap_or_default();
-        let dropped: Vec<String> = merged
-            .unread()
-            .into_iter()
-            .filter(|(key, at)| is_relevant(key, at.node, name))
-            .map(|(key, _)| format!("`{key}`"))
-            .collect();
+        let ty = self.convert_type(&mut merged, at, position);
+
+        let dropped = dropped_keywords(&merged, position.path);
         if !dropped.is_empty() {
             let message = format!(
                 "nested fields keep only their name and type; dropped: {}",
@@ -35,7 +29,7 @@ impl<'f> SchemaReader<'_, 'f> {
             );
             self.add_loss(at, position.path, message);
         }
-        (ty, nullable)
+        ty
     }
 
     /// The type that can hold the values of each of these schemas, or else `string`.
@@ -44,7 +38,7 @@ impl<'f> SchemaReader<'_, 'f> {
         schemas: impl Iterator<Item = SchemaRef<'f>>,
         position: SchemaPosition<'_, 'f>,
     ) -> DataType {
-        let types = schemas.map(|schema| self.nested_type(&[schema], position).0);
+        let types = schemas.map(|schema| self.nested_type(&[schema], position));
         types
             .reduce(|known, next| unify(known, next).unwrap_or(DataType::String))
             .unwrap_or(DataType::String)
@@ -118,7 +112,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 continue;
             }
-            let (ty, _) = self.nested_type(
+            let ty = self.nested_type(
                 &schemas,
                 SchemaPosition {
                     path: &path,
@@ -169,8 +163,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .filter(|at| at.node.entries().is_some_and(|e| !e.is_empty()))
             .collect();
         if !others.is_empty() {
-            let (value, _) = self.nested_type(&others, position);
-            return value;
+            return self.nested_type(&others, position);
         }
 
         if let Some((here, entries)) = merged
@@ -247,7 +240,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 return DataType::List(Box::new(DataType::String));
             }
-            let (item, _) = self.nested_type(&items, position);
+            let item = self.nested_type(&items, position);
             return DataType::List(Box::new(item));
         }
 
@@ -269,6 +262,17 @@ impl<'f> SchemaReader<'_, 'f> {
         );
         DataType::List(Box::new(ty))
     }
+}
+
+/// The keywords of a nested value that were not read and that matter, each in backticks.
+pub(super) fn dropped_keywords(merged: &MergedSchema<'_>, path: &str) -> Vec<String> {
+    let name = path.rsplit('.').next().unwrap_or_default();
+    merged
+        .unread()
+        .into_iter()
+        .filter(|(key, at)| is_relevant(key, at.node, name))
+        .map(|(key, _)| format!("`{key}`"))
+        .collect()
 }
 
 /// Whether the loss of a keyword matters: a title that repeats the name and a default of null do

@@ -42,17 +42,16 @@ impl<'f> SchemaReader<'_, 'f> {
         add_loss(self.reader, self.files, at, path, message);
     }
 
-    /// The type of a merged schema, and whether it can be null. Marks all keywords that determine
-    /// the type as read.
+    /// The type of a merged schema. Marks all keywords that determine the type as read.
     pub(super) fn convert_type(
         &mut self,
         merged: &mut MergedSchema<'f>,
         at: SchemaRef<'f>,
         position: SchemaPosition<'_, 'f>,
-    ) -> (DataType, bool) {
+    ) -> DataType {
         self.parts += 1;
         if self.parts > self.max_types {
-            return (DataType::String, true);
+            return DataType::String;
         }
 
         let own = merged
@@ -60,18 +59,14 @@ impl<'f> SchemaReader<'_, 'f> {
             .and_then(|at| at.node.text())
             .and_then(runi_lang::lower::parse_type);
         if let Some(own) = own {
-            let nullable = merged
-                .read_all("type")
-                .iter()
-                .all(|at| kinds(at.node).contains(&"null"));
             merged.mark_type_as_read();
-            return (own, nullable);
+            return own;
         }
 
         if let Some(message) = nesting_problem(merged, position) {
             self.add_loss(at, position.path, message);
             merged.mark_type_as_read();
-            return (DataType::String, true);
+            return DataType::String;
         }
 
         // Recursion is detected by the schemas as written, before alternatives are merged into
@@ -86,26 +81,19 @@ impl<'f> SchemaReader<'_, 'f> {
             ..position
         };
 
-        let (alternative, mut nullable) = match self.alternatives(merged, position) {
-            SchemaAlternatives::Type(ty) => (Some(ty), true),
+        let (alternative, has_null) = match self.alternatives(merged, position) {
+            SchemaAlternatives::Type(ty) => (Some(ty), false),
             SchemaAlternatives::None { nullable } => (None, nullable),
         };
         let kinds = self.kinds(merged, position.path);
-        nullable = match &kinds {
-            Some(kinds) => {
-                nullable && alternative.is_some()
-                    || kinds.contains(&"null")
-                    || nullable && kinds.is_empty()
-            }
-            None => nullable,
-        };
+
+        if self.report_unknown_type(merged, position.path) {
+            merged.mark_type_as_read();
+            return DataType::Json;
+        }
 
         if let Some(values) = self.values(merged, position.path) {
-            let null = values.iter().any(|node| node.is_null());
-            return (
-                self.enumeration(merged, &values, at, position),
-                null && kinds.is_none_or(|kinds| kinds.contains(&"null")),
-            );
+            return self.enumeration(merged, &values, at, position);
         }
 
         let kinds: Vec<&str> = kinds
@@ -113,7 +101,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .into_iter()
             .filter(|kind| *kind != "null")
             .collect();
-        let ty = match (kinds.as_slice(), alternative) {
+        match (kinds.as_slice(), alternative) {
             // Properties beside the alternatives belong to each of them.
             (_, Some(DataType::Struct(parts))) if merged.has("properties") => {
                 match self.object(merged, at, position) {
@@ -130,7 +118,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             (_, Some(ty)) => ty,
             ([], None) => {
-                let what = if nullable || merged.has("type") {
+                let what = if has_null || merged.has("type") {
                     "only null is allowed"
                 } else {
                     "any value is allowed"
@@ -143,9 +131,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 DataType::String
             }
             (kinds, None) => self.type_of_kinds(kinds, merged, at, position),
-        };
-
-        (ty, nullable)
+        }
     }
 
     /// The type for the values of the `type` keyword, without `null`.
@@ -180,12 +166,30 @@ impl<'f> SchemaReader<'_, 'f> {
         }
     }
 
+    /// Reports a `type` that JSON Schema does not define, and returns whether there is one. This is
+    /// invalid, but some generators write the names of their own types there.
+    fn report_unknown_type(&mut self, merged: &mut MergedSchema<'f>, path: &str) -> bool {
+        for at in merged.read_all("type") {
+            let mut names = kinds(at.node).into_iter();
+            if let Some(unknown) = names.find(|name| !KINDS.contains(name)) {
+                let message = format!(
+                    "`{}` is not a type of JSON Schema; the value is read as `json` and not checked",
+                    unknown.escape_debug()
+                );
+                self.add_loss(at, path, message);
+                return true;
+            }
+        }
+
+        false
+    }
+
     /// The types that all `type` keywords allow; `None` without such a keyword.
     fn kinds(&mut self, merged: &mut MergedSchema<'f>, path: &str) -> Option<Vec<&'f str>> {
         let mut allowed: Option<Vec<&str>> = None;
         for at in merged.read_all("type") {
             let here = kinds(at.node);
-            if here.is_empty() || here.iter().any(|kind| !KINDS.contains(kind)) {
+            if here.is_empty() {
                 self.reader.invalid(
                     &join(path, "type"),
                     at.node,
@@ -249,7 +253,7 @@ pub(super) fn kinds(node: &DocumentNode) -> Vec<&str> {
 }
 
 /// Infers the type of a schema without `type` from its other keywords.
-fn inferred(merged: &MergedSchema<'_>) -> Vec<&'static str> {
+pub(super) fn inferred(merged: &MergedSchema<'_>) -> Vec<&'static str> {
     const SIGNS: [(&str, &[&str]); 4] = [
         (
             "object",

@@ -2,6 +2,7 @@
 
 use crate::schemas::support::{contract, export, import, import_unchecked, losses, problems, read};
 use proptest::prelude::*;
+use runi_interop::ImportedContracts;
 use runi_interop::export::ExportFormat as To;
 use runi_interop::import::ImportFormat as From;
 use runi_lang::syntax::write;
@@ -129,7 +130,7 @@ fn invalid_schemas_have_line_numbers() {
         ("twice", "{\"type\": \"object\",\n \"type\": \"object\"}"),
         (
             "wrong everywhere",
-            "{\n\"type\": \"object\",\n\"title\": 5,\n\"description\": [],\n\"required\": \"a\",\n\"properties\": {\n\"a\": {\"type\": \"strnig\"},\n\"b\": 7,\n\"c\": {\"type\": \"string\", \"minLength\": -1, \"pattern\": 2,\n \"format\": {}},\n\"d\": {\"enum\": 3},\n\"e\": {\"oneOf\": {}},\n\"f\": {\"$ref\": 1},\n\"g\": {\"type\": \"number\", \"minimum\": \"low\", \"multipleOf\": []},\n\"h\": {\"type\": \"object\", \"properties\": []},\n\"i\": {\"type\": \"string\", \"x-runi-range\": 4}\n}}",
+            "{\n\"type\": \"object\",\n\"title\": 5,\n\"description\": [],\n\"required\": \"a\",\n\"properties\": {\n\"a\": {\"type\": 3},\n\"b\": 7,\n\"c\": {\"type\": \"string\", \"minLength\": -1, \"pattern\": 2,\n \"format\": {}},\n\"d\": {\"enum\": 3},\n\"e\": {\"oneOf\": {}},\n\"f\": {\"$ref\": 1},\n\"g\": {\"type\": \"number\", \"minimum\": \"low\", \"multipleOf\": []},\n\"h\": {\"type\": \"object\", \"properties\": []},\n\"i\": {\"type\": \"string\", \"x-runi-range\": 4}\n}}",
         ),
     ];
     let mut report = String::new();
@@ -138,6 +139,127 @@ fn invalid_schemas_have_line_numbers() {
         report += &format!("{what}\n{}\n\n", problems("a.json", text, &error));
     }
     test_support::assert_snapshot!(report);
+}
+
+#[test]
+fn an_unknown_type_is_read_as_json() {
+    let schema = json!({"title": "A", "required": ["a", "b"], "properties": {
+        "a": {"type": "NonNegativeNumber"},
+        "b": {"type": "array", "items": {"type": ["string", "BusinessCenter"]}},
+    }});
+    let imported = import(From::JsonSchema, "a.json", &schema.to_string()).unwrap();
+
+    let fields = &imported.contracts[0].fields;
+    let types: Vec<String> = fields.iter().map(|field| field.ty.to_string()).collect();
+    assert_eq!(types, ["json", "list<json>"]);
+    assert_eq!(
+        shown_losses(&imported),
+        [
+            "a: `NonNegativeNumber` is not a type of JSON Schema; the value is read as `json` and not checked",
+            "b[]: `BusinessCenter` is not a type of JSON Schema; the value is read as `json` and not checked",
+        ]
+    );
+}
+
+#[test]
+fn the_described_values_of_an_enum_are_one_loss() {
+    let schema = json!({"title": "A", "required": ["side"], "properties": {"side": {"oneOf": [
+        {"enum": ["Buy"], "title": "Buy"},
+        {"enum": ["Sell"], "title": "Sell", "description": "A sale."},
+        {"const": "Lend", "description": "A loan."},
+    ]}}});
+    let imported = import(From::JsonSchema, "a.json", &schema.to_string()).unwrap();
+
+    let ty = &imported.contracts[0].fields[0].ty;
+    assert_eq!(ty.to_string(), "enum(Buy, Sell, Lend)");
+    let mut found = shown_losses(&imported);
+    found.retain(|loss| loss.contains("dropped"));
+    assert_eq!(
+        found,
+        ["side: an enum keeps only its values; dropped: `description`, `title`"]
+    );
+}
+
+#[test]
+fn a_loss_of_the_whole_schema_has_no_path() {
+    let schema = json!({"title": "A", "properties": {"a": {"type": "string"}}});
+    let imported = import(From::JsonSchema, "a.json", &schema.to_string()).unwrap();
+
+    assert_eq!(
+        shown_losses(&imported),
+        ["optional properties that cannot be null in JSON can be null in the contract: `a`"]
+    );
+}
+
+/// The type of a required property, and whether its field is `@required`.
+fn required_property(property: &Value) -> (String, bool) {
+    let schema = json!({"title": "A", "required": ["a"], "properties": {"a": property}, "$defs": {
+        "null": {"type": "null"},
+        "optional": {"anyOf": [{"type": "integer"}, {"type": "null"}]},
+    }});
+    let imported = import(From::JsonSchema, "a.json", &schema.to_string()).unwrap();
+    let field = &imported.contracts[0].fields[0];
+    (field.ty.to_string(), field.is_required())
+}
+
+#[test]
+fn a_required_property_that_accepts_null_is_optional() {
+    let int = json!({"type": "integer"});
+    for (property, ty) in [
+        (
+            json!({"anyOf": [{"type": "string"}, {"type": "null"}]}),
+            "string",
+        ),
+        (json!({"oneOf": [{"type": "null"}, int]}), "int64"),
+        (json!({"type": ["integer", "null"]}), "int64"),
+        (json!({"type": "integer", "nullable": true}), "int64"),
+        (
+            json!({"type": ["integer", "null"], "required": true}),
+            "int64",
+        ),
+        (json!({"$ref": "#/$defs/optional"}), "int64"),
+        (json!({"allOf": [{"$ref": "#/$defs/optional"}]}), "int64"),
+        (json!({"anyOf": [int, {"$ref": "#/$defs/null"}]}), "int64"),
+        (json!({"anyOf": [int, {"type": ["null"]}]}), "int64"),
+        (json!({"anyOf": [int, {"const": null}]}), "int64"),
+        (json!({"anyOf": [int, {"enum": [null]}]}), "int64"),
+        (
+            json!({"anyOf": [int, {"type": ["number", "null"]}]}),
+            "float64",
+        ),
+        (
+            json!({"anyOf": [{"enum": ["x"]}, {"type": "null"}]}),
+            "enum(x)",
+        ),
+        (json!({"enum": ["x", null]}), "enum(x)"),
+        (json!({"const": null}), "string"),
+        (json!({}), "string"),
+    ] {
+        assert_eq!(
+            required_property(&property),
+            (ty.to_owned(), false),
+            "{property}"
+        );
+    }
+}
+
+#[test]
+fn a_required_property_that_rejects_null_is_required() {
+    for property in [
+        json!({"anyOf": [{"type": "string"}, {"type": "integer"}]}),
+        json!({"oneOf": [{"const": "x"}, {"const": "y"}]}),
+        json!({"type": "integer", "$ref": "#/$defs/optional"}),
+        json!({"type": "string", "enum": ["x", null]}),
+        json!({"type": ["string", "null"], "enum": ["x"]}),
+        json!({"not": {"type": "null"}}),
+        json!({"properties": {"b": {"type": "string"}}}),
+    ] {
+        assert!(required_property(&property).1, "{property}");
+    }
+}
+
+fn shown_losses(imported: &ImportedContracts) -> Vec<String> {
+    imported.losses.iter().map(ToString::to_string).collect()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The examples in the language reference.
 
-use crate::docs::support::{Fence, Findings, Section, check_fences, codes, sections};
+use crate::docs::support::{Fence, Findings, Section, check_fences, codes, load, sections};
 use crate::support::{engine, repository_path, shown};
 use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
@@ -13,13 +13,17 @@ use runi_model::ir::{POSTGRES, Pipeline, scheme};
 use std::collections::BTreeSet;
 use std::fs;
 
-fn reference() -> Vec<Section> {
-    sections(&fs::read_to_string(repository_path("docs/language.md")).unwrap())
+/// The Markdown of all pages of the reference.
+fn reference() -> String {
+    let pages = load(&repository_path("docs/reference/language"));
+    let mut text: String = pages.into_iter().map(|page| page.text).collect();
+    text += &fs::read_to_string(repository_path("docs/reference/cli-conventions.md")).unwrap();
+    text
 }
 
 /// The sections with files. Each one also has the shared files, unless it replaces them.
 fn examples() -> Vec<(Section, Vec<Fence>)> {
-    let all = reference();
+    let all = sections(&reference());
     let shared: Vec<Fence> = all
         .iter()
         .filter(|section| section.remarks.iter().any(|(key, _)| key == "shared"))
@@ -105,7 +109,7 @@ fn examples_are_formatted() {
 
 #[test]
 fn codes_in_the_reference_exist() {
-    let text = fs::read_to_string(repository_path("docs/language.md")).unwrap();
+    let text = reference();
     for word in text.split(|c: char| !c.is_ascii_alphanumeric()) {
         let digits = word
             .strip_prefix(['E', 'W'])

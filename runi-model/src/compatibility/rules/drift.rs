@@ -81,7 +81,7 @@ family! {
         "a sink writes a new column, or its columns in another order, which the contract of a \
          reader does not allow";
 
-    /// A run compares each sink with the [state of its dataset](datasets.md), and fails before it
+    /// A run compares each sink with the [state of its dataset](../guides/datasets.md), and fails before it
     /// would lose, duplicate or expose stored rows. The finding names the error and the command
     /// that resolves it. Run that command once in each environment that has loaded the dataset;
     /// `@accept` only approves the change. `runi diff` does not read the state, so it assumes that

@@ -1,6 +1,6 @@
 //! The rules that a comparison may report, as data: one module per family.
 //!
-//! A test in `runi-diff/tests/suite/page.rs` generates `docs/compatibility.md` from them and from
+//! A test in `runi-diff/tests/suite/page.rs` generates `docs/reference/compatibility.md` from them and from
 //! one pair of files per rule in `fixtures/rules`.
 
 use crate::compatibility::{
@@ -128,7 +128,7 @@ pub use self::{
     semantics::*, service::*, types::*, verification::*, whole::*,
 };
 
-/// Every family, in the order of `docs/compatibility.md`.
+/// Every family, in the order of `docs/reference/compatibility.md`.
 pub const FAMILIES: &[RuleFamily] = &[
     fields::FAMILY,
     types::FAMILY,
@@ -155,9 +155,9 @@ pub fn all() -> impl Iterator<Item = &'static CompatibilityRule> {
     FAMILIES.iter().flat_map(|family| family.rules).copied()
 }
 
-const REFERENCE: &str = include_str!("../../../../docs/compatibility.md");
+const REFERENCE: &str = include_str!("../../../../docs/reference/compatibility.md");
 
-/// The section about a rule in `docs/compatibility.md`.
+/// The section about a rule in `docs/reference/compatibility.md`.
 #[must_use]
 pub fn page(rule: &CompatibilityRule) -> &'static str {
     let start = REFERENCE

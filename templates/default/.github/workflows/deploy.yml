@@ -2,7 +2,7 @@
 # the jobs sign and log in with their OIDC identity.
 #
 # All jobs are skipped until the repository variable RUNI_LOGIN names a cluster.
-# `runi docs deployment.md#github-actions` describes the setup.
+# `runi docs guides/deployment.md#github-actions` describes the setup.
 name: deploy
 on:
   push:

@@ -1,6 +1,6 @@
 //! The oracle: which rows the tables must have, and what a command may report.
 //!
-//! It follows `docs/datasets.md`, and shares no logic with Runi. Where several outcomes are right,
+//! It follows `docs/guides/datasets.md`, and shares no logic with Runi. Where several outcomes are right,
 //! as after a crash, a table has several candidates, until its rows rule them out.
 
 mod contents;

@@ -1,0 +1,85 @@
+//! The errors of this crate, and their exit codes.
+
+use runi_engine::runner::{BackfillError, RunnerSummary};
+use runi_io::{ErrorCategory, StorageError};
+use runi_lang::select::SelectError;
+use runi_lang::workspace::OpenError;
+use runi_model::diagnostic::Diagnostic;
+
+/// Why a project could not be compiled, or a job did not succeed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// There is no such workspace, environment or variable.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+
+    /// A selector matches nothing, or the scenarios form a cycle.
+    #[error(transparent)]
+    Select(#[from] SelectError),
+
+    /// The selected scenarios have errors, or lack a source file or a secret.
+    #[error("the workspace has errors:\n{}", rendered.trim_end())]
+    Compile {
+        diagnostics: Vec<Diagnostic>,
+        /// One line for each diagnostic, with its location and code.
+        rendered: String,
+    },
+
+    /// The requested intervals are invalid.
+    #[error(transparent)]
+    Backfill(#[from] BackfillError),
+
+    /// [`Job::follow`](crate::Job::follow) was called for a job without streams.
+    #[error("no selected scenario is a stream")]
+    NoStream,
+
+    /// The commit of a killed run could not be recovered.
+    #[error(transparent)]
+    Recovery(#[from] StorageError),
+
+    /// A killed run could not publish these outputs. Nothing else has run, and the error is reported
+    /// only once.
+    #[error(
+        "a killed run could not publish `{}`; review the output, and run again",
+        paths.join("`, `")
+    )]
+    UnpublishedOutputs { paths: Vec<String> },
+
+    /// A run failed or was interrupted. The callback has received its outcome.
+    #[error("a scenario did not succeed")]
+    Failed {
+        category: ErrorCategory,
+        /// All runs of the job, including those that succeeded. Empty after following streams.
+        summary: Box<RunnerSummary>,
+    },
+
+    #[error("cannot start a thread: {0}")]
+    Thread(#[source] std::io::Error),
+}
+
+impl Error {
+    /// The exit code that `runi run` has for this error: 1 for problems in the workspace or the data,
+    /// 2 for usage, 4 for the environment, 5 for a write conflict and 130 for an interrupt.
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
+        let category = match self {
+            Self::Compile { .. } | Self::Select(SelectError::Cycle(_)) => ErrorCategory::Data,
+            Self::Open(OpenError::Io { .. } | OpenError::List { .. }) | Self::Thread(_) => {
+                ErrorCategory::Environment
+            }
+            Self::Backfill(BackfillError::Engine(error)) => error.category(),
+            Self::Recovery(error) => error.category(),
+            Self::UnpublishedOutputs { .. } => ErrorCategory::Conflict,
+            Self::Failed { category, .. } => *category,
+            Self::Open(_) | Self::Select(_) | Self::Backfill(_) | Self::NoStream => return 2,
+        };
+
+        match category {
+            ErrorCategory::Data => 1,
+            ErrorCategory::Environment => 4,
+            ErrorCategory::Conflict => 5,
+            ErrorCategory::Interrupted => 130,
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Runs compiled scenarios.
+
+use crate::Error;
+use crate::limits::{STACK_SIZE, default_jobs};
+use runi_engine::run::{RunOptions, RunOutcome, follow_all};
+use runi_engine::runner::{IntervalRange, Runner, RunnerEvent, RunnerRequest, RunnerSummary};
+use runi_io::commit::sweep;
+use runi_model::interval::Interval;
+use runi_model::ir::Pipeline;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+/// What [`Job::run`] should do. The default is that of `runi run` without flags.
+#[derive(Debug, Clone, Default)]
+pub struct RunRequest {
+    /// The first interval to backfill. The default is the last complete one.
+    pub start: Option<Interval>,
+    /// The last interval to backfill, inclusive. The default is the last complete one.
+    pub end: Option<Interval>,
+    /// Whether fresh scenarios run too. Intervals and repeated batches replace their own rows.
+    pub force: bool,
+    /// Whether a failure stops only its downstream scenarios.
+    pub keep_going: bool,
+}
+
+/// The scenarios that [`Project::compile`](crate::Project::compile) has selected. A job can run any
+/// number of times.
+#[must_use]
+pub struct Job {
+    pipelines: Vec<Pipeline>,
+    options: RunOptions,
+}
+
+impl Job {
+    pub(crate) fn new(pipelines: Vec<Pipeline>, options: RunOptions) -> Self {
+        Self { pipelines, options }
+    }
+
+    /// Sets the bytes that joins, sorts and aggregates may use before they spill to disk, like
+    /// `--memory`. The default is half of the memory of the machine or the container.
+    pub fn memory_limit(mut self, bytes: usize) -> Self {
+        self.options.memory_limit = bytes;
+        self.options.jobs = default_jobs(bytes);
+        self
+    }
+
+    /// A flag that stops the job when it is set, for example by a signal handler. An interrupted run
+    /// publishes nothing. Clear the flag before you run the job again.
+    #[must_use]
+    pub fn interrupt_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.options.interrupt)
+    }
+
+    /// Runs the scenarios that are not fresh, in dependency order, and retries them as their `@retry`
+    /// says. A stream processes the records that are available, and then stops.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if a scenario fails or is interrupted, and [`Error::Backfill`] if the
+    /// intervals are invalid. The recovery of an earlier, killed run can fail too.
+    pub fn run(
+        &self,
+        request: &RunRequest,
+        mut on_event: impl FnMut(RunnerEvent<'_>) + Send,
+    ) -> Result<RunnerSummary, Error> {
+        let options = RunOptions {
+            force: request.force,
+            ..self.options.clone()
+        };
+        let request = RunnerRequest {
+            range: IntervalRange {
+                start: request.start,
+                end: request.end,
+            },
+            keep_going: request.keep_going,
+            names_inputs: false,
+            ..RunnerRequest::default()
+        };
+
+        let summary = with_large_stack(|| {
+            self.recover()?;
+            Ok(Runner::new(&self.pipelines, &options, &request)?.run(&mut on_event))
+        })?;
+
+        match summary.category() {
+            None => Ok(summary),
+            Some(category) => Err(Error::Failed {
+                category,
+                summary: Box::new(summary),
+            }),
+        }
+    }
+
+    /// Runs the job's streams until the [interrupt flag](Self::interrupt_flag) is set, and ignores its
+    /// batch scenarios. Transient failures are retried with exponential backoff. `on_batch` receives
+    /// the outcome of each batch, with the delay if it will be retried.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if a stream fails permanently, which stops the others too, and
+    /// [`Error::NoStream`] if there is none. The recovery of an earlier, killed run can fail too.
+    pub fn follow(
+        &self,
+        mut on_batch: impl FnMut(RunOutcome, Option<Duration>) + Send,
+    ) -> Result<(), Error> {
+        if self.pipelines.iter().all(|it| it.stream.is_none()) {
+            return Err(Error::NoStream);
+        }
+
+        let failure = with_large_stack(|| {
+            self.recover()?;
+            Ok(follow_all(&self.pipelines, &self.options, &mut on_batch))
+        })?;
+
+        match failure {
+            None => Ok(()),
+            Some(category) => Err(Error::Failed {
+                category,
+                summary: Box::default(),
+            }),
+        }
+    }
+
+    /// Completes the commits of killed runs, and removes their temporary files.
+    fn recover(&self) -> Result<(), Error> {
+        let report = sweep(&self.options.root, &self.options.connectors)?;
+
+        let conflicts = report.commits.conflicts.into_iter();
+        let paths: Vec<String> = conflicts.map(|(_, output)| output.path).collect();
+        if paths.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::UnpublishedOutputs { paths })
+        }
+    }
+}
+
+/// Runs `work` on a thread whose stack is large enough for the planner.
+fn with_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .name("runi".to_owned())
+            .stack_size(STACK_SIZE)
+            .spawn_scoped(scope, work)
+            .map_err(Error::Thread)?;
+
+        thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

@@ -1,0 +1,109 @@
+//! Runs the embedded workspace on Runi's engine.
+
+mod workspace;
+
+use clap::Parser;
+use runi_embed::{Error, Interval, Project, RunOutcome, RunRequest, RunnerEvent};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::atomic::Ordering;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Run the scenarios that are not fresh, and print a line of JSON for each run
+#[derive(Parser)]
+struct Args {
+    /// Scenarios to run, with the selectors of `runi run` (default: all)
+    scenarios: Vec<String>,
+    /// Directory in which relative source and sink paths start
+    #[arg(short = 'C', long, default_value = ".")]
+    directory: PathBuf,
+    /// Environment to use, as defined in Runi.toml
+    #[arg(long, env = "RUNI_ENV", default_value = "dev")]
+    env: String,
+    /// Override a variable from Runi.toml (repeatable)
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = name_and_value)]
+    variables: Vec<(String, String)>,
+    /// First interval to backfill, such as 2026-01-05
+    #[arg(long)]
+    start: Option<Interval>,
+    /// Last interval to backfill, inclusive
+    #[arg(long, requires = "start")]
+    end: Option<Interval>,
+    /// Run even if fresh
+    #[arg(long)]
+    force: bool,
+    /// Continue after a failure, skipping only downstream scenarios
+    #[arg(long)]
+    keep_going: bool,
+    /// Run streams until interrupted
+    #[arg(long, conflicts_with_all = ["start", "force", "keep_going"])]
+    follow: bool,
+}
+
+fn main() -> ExitCode {
+    runi_embed::limits::raise_open_file_limit();
+
+    match run(Args::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+fn run(args: Args) -> Result<(), Error> {
+    let mut project = Project::from_files(workspace::FILES, args.directory)?.environment(args.env);
+    for (name, value) in args.variables {
+        project = project.variable(name, value);
+    }
+    let job = project.compile(&args.scenarios)?;
+
+    // The first signal stops the run cleanly. After a second one, the next run recovers.
+    let interrupt = job.interrupt_flag();
+    let _ = ctrlc::set_handler(move || {
+        if interrupt.swap(true, Ordering::Relaxed) {
+            std::process::exit(130);
+        }
+    });
+
+    if args.follow {
+        return job.follow(|outcome, _| report(&outcome));
+    }
+
+    let request = RunRequest {
+        start: args.start,
+        end: args.end,
+        force: args.force,
+        keep_going: args.keep_going,
+    };
+    job.run(&request, |event| {
+        if let RunnerEvent::Finished { outcome, .. } = event {
+            report(outcome);
+        }
+    })?;
+    Ok(())
+}
+
+fn report(outcome: &RunOutcome) {
+    let slug = &outcome.record.slug;
+    if let Ok(json) = serde_json::to_string(&outcome.record) {
+        // A closed pipe must not stop the run.
+        let _ = writeln!(std::io::stdout(), "{json}");
+    }
+
+    for error in outcome.error.iter().chain(&outcome.log_error) {
+        eprintln!("error[{}]: {slug}: {error}", error.code());
+    }
+    for check in outcome.record.failed_checks() {
+        eprintln!("error: {slug}: {} ({})", check.title, check.observed);
+    }
+}
+
+fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}

@@ -1,0 +1,223 @@
+//! How `@materialize` cuts a scenario, and which cuts are rejected.
+
+use crate::support::{assert_errors, check, engine, shown};
+use runi_lang::workspace::{CheckReport, Workspace};
+use runi_model::ir::Pipeline;
+
+const CONTRACTS: &str = "\
+Contract: Row
+  @key(id)
+
+  id  int64  @required
+  n   int64
+
+Contract: Id
+  id  int64  @required
+
+Contract: Child
+  @references(id, Row.id)
+
+  id  int64  @required
+
+Contract: Person
+  id     int64   @required
+  email  string  @pii(email) @access(support)
+
+Contract: Hashed
+  id     int64   @required
+  email  string  @pii(email) @mask(hash)
+";
+
+const ROWS: &str = "@source(type=csv, path=\"rows.csv\", contract=Row) as rows";
+const PEOPLE: &str = "@source(type=csv, path=\"people.csv\", contract=Person) as people";
+const FIRST: &str = "@step(name=First)\n    @do keep where id > 0";
+const SECOND: &str = "@step(name=Second)\n    @do keep where id > 1";
+
+/// Checks the scenario `Load` with these lines.
+fn check_with(manifest: &str, lines: &[&str]) -> (Workspace, CheckReport) {
+    let body = lines.join("\n  ");
+    let feature = format!("Feature: F\n\n@nightly\nScenario: Load\n  {body}\n");
+    check(&[
+        ("Runi.toml", manifest),
+        ("contracts/all.contract", CONTRACTS),
+        ("features/load.dsl", &feature),
+        ("rows.csv", ""),
+        ("other.csv", ""),
+        ("people.csv", ""),
+    ])
+}
+
+fn pipelines(manifest: &str, lines: &[&str], selectors: &[&str]) -> Vec<Pipeline> {
+    let (workspace, report) = check_with(manifest, lines);
+    assert_errors(&report, &[], "");
+
+    let selectors: Vec<String> = selectors.iter().map(ToString::to_string).collect();
+    workspace.pipelines(engine().as_ref(), &selectors).unwrap()
+}
+
+fn sink_paths(pipeline: &Pipeline) -> Vec<&str> {
+    let sinks = pipeline.sinks.iter();
+    sinks.map(|sink| sink.location.path.as_str()).collect()
+}
+
+#[test]
+fn a_scenario_selects_its_parts() {
+    let lines = [
+        ROWS,
+        FIRST,
+        "@materialize",
+        SECOND,
+        "@materialize(second)",
+        "@sink(result)",
+    ];
+    let all = ["load-first", "load-second", "load"];
+
+    let cases: [(&[&str], &[&str]); 6] = [
+        (&["load"], &all),
+        (&["result"], &all),
+        (&["@nightly"], &all),
+        (&["load-second"], &["load-second"]),
+        (&["Load_first"], &["load-first"]),
+        (&["load", "!load-first"], &["load-second", "load"]),
+    ];
+    for (selectors, expected) in cases {
+        let selected = pipelines("", &lines, selectors).into_iter();
+        let slugs: Vec<String> = selected.map(|pipeline| pipeline.slug).collect();
+        assert_eq!(slugs, expected, "{selectors:?}");
+    }
+}
+
+#[test]
+fn every_part_has_the_tags_of_the_scenario() {
+    let lines = [
+        ROWS,
+        "@schedule(\"0 6 * * *\")",
+        "@retry(times=3)",
+        "@timeout(1h)",
+        "@alert(on=failure, to=\"alerts/load.jsonl\")",
+        "@resources(cpu=1, memory=1GiB, priority=low)",
+        "@quality(min_rows=1)",
+        FIRST,
+        "@materialize",
+        "@resources(cpu=4)",
+        "@sink(result)",
+        "@sink(on=invalid)",
+    ];
+
+    let [producer, rest] = &pipelines("", &lines, &[])[..] else {
+        panic!("expected two parts");
+    };
+
+    for part in [producer, rest] {
+        assert!(part.schedule.is_some());
+        assert!(part.retry.is_some() && part.timeout.is_some());
+        assert_eq!(part.alerts.len(), 1);
+        assert!(part.step_resources.is_empty());
+    }
+    let (own, shared) = (producer.resources.unwrap(), rest.resources.unwrap());
+    assert_eq!((own.cpu_milli, shared.cpu_milli), (Some(4000), Some(1000)));
+    assert_eq!((own.memory, own.priority), (shared.memory, shared.priority));
+    assert_eq!((producer.quality.len(), rest.quality.len()), (1, 0));
+    assert_eq!(
+        sink_paths(producer),
+        ["out/Load_first.parquet", "out/Load_invalid_first.parquet"]
+    );
+}
+
+#[test]
+fn overrides_for_the_scenario_apply_to_its_parts() {
+    let manifest = "\
+[env.dev.sources.\"load.rows\"]
+path = \"other.csv\"
+
+[env.dev.sinks.\"load.invalid\"]
+path = \"rejected/rows.jsonl.gz\"
+";
+    let quarantine = "@sink(type=json, path=\"bad.jsonl\", on=invalid)";
+    let lines = [ROWS, FIRST, "@materialize", "@sink(result)", quarantine];
+
+    let (_, report) = check_with(manifest, &lines);
+    let parts = pipelines(manifest, &lines, &[]);
+
+    assert_eq!(shown(&report), "");
+    let (_, source) = parts[0].sources().next().unwrap();
+    assert_eq!(source.location.path, "other.csv");
+    assert_eq!(sink_paths(&parts[0])[1], "rejected/rows_first.jsonl.gz");
+    assert_eq!(sink_paths(&parts[1])[1], "rejected/rows.jsonl.gz");
+}
+
+#[test]
+fn cuts_that_could_change_rows_are_rejected() {
+    let (tag, sink) = ("@materialize", "@sink(result)");
+    let from_rows = "@step(name=Again)\n    @do select * from rows";
+    let counts = "@assert \"all\": rows(Second) = valid(rows)";
+    let after_inputs = "@schedule(after=inputs)";
+    let daily = "@sink(type=csv, path=\"out/${start}.csv\")";
+    let quality = "@quality(max_invalid=1%)";
+    let since = "@source(type=csv, path=\"rows.csv\", contract=Id, since=last) as rows";
+    let append = "@sink(result, mode=append)";
+    let previous = "@source(type=previous, sink=result, contract=Row) as earlier";
+    let (declared, child) = (
+        "@sink(result, contract=Row)",
+        "@sink(result, contract=Child)",
+    );
+    let merge = "@sink(result, contract=Row, mode=merge)";
+    let (masked, hashed) = (
+        "@materialize(contract=Hashed)",
+        "@sink(result, contract=Hashed)",
+    );
+
+    let cases: &[(&[&str], &str)] = &[
+        (&[ROWS, FIRST, sink, SECOND, tag], "need `First`"),
+        (&[ROWS, FIRST, tag, from_rows, sink], "need `rows`"),
+        (&[ROWS, FIRST, tag, SECOND, sink, counts], "need `rows`"),
+        (&[previous, FIRST, tag, declared], "`type=previous`"),
+        (&[ROWS, "@interval(day)", FIRST, tag, daily], "`@interval`"),
+        (&[ROWS, FIRST, tag, sink, SECOND, tag], "no sink depends"),
+        (&[ROWS, quality, FIRST, tag, sink], "would miss"),
+        (&[ROWS, FIRST, tag], "without a sink"),
+        (&[since, FIRST, tag, append], "`since=`"),
+        (&[ROWS, FIRST, tag, append], "incremental sink"),
+        (
+            &[ROWS, after_inputs, FIRST, tag, sink],
+            "could miss changes",
+        ),
+        (&[ROWS, FIRST, tag, child], "separates `Child`"),
+        (&[ROWS, FIRST, tag, merge], "incremental sink"),
+        (&[ROWS, FIRST, "@materialize(type=csv)", sink], "Parquet"),
+        (&[ROWS, FIRST, "@materialize(contract=Id)", sink], "columns"),
+        (&[PEOPLE, FIRST, masked, hashed], "masked values"),
+    ];
+    for &(lines, message) in cases {
+        let (_, report) = check_with("", lines);
+        assert_errors(&report, &["E0437"], message);
+        assert!(shown(&report).contains(message), "{}", shown(&report));
+    }
+}
+
+#[test]
+fn sensitive_columns_need_a_contract() {
+    let sink = "@sink(result, contract=Hashed)";
+
+    let (_, report) = check_with("", &[PEOPLE, FIRST, "@materialize", sink]);
+    assert_errors(&report, &["E0501"], "");
+    let error = report.diagnostics.iter().find(|it| it.is_error()).unwrap();
+    assert!(error.help.as_ref().unwrap().contains("`@materialize`"));
+
+    let declared = [PEOPLE, FIRST, "@materialize(contract=Person)", sink];
+    let parts = pipelines("", &declared, &[]);
+    let is_masked = |part: &Pipeline| part.sinks[0].columns[1].mask.is_some();
+    assert!(!is_masked(&parts[0]) && is_masked(&parts[1]));
+}
+
+#[test]
+fn a_problem_is_reported_once() {
+    for (condition, code) in [("@then missing > 0", "E0102"), ("@then n > 0", "W0201")] {
+        let lines = [ROWS, FIRST, condition, "@materialize", SECOND, "@sink"];
+
+        let (_, report) = check_with("", &lines);
+
+        let codes: Vec<&str> = report.diagnostics.iter().map(|it| &*it.code).collect();
+        assert_eq!(codes, [code], "{}", shown(&report));
+    }
+}
