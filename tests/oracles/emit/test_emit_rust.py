@@ -18,6 +18,10 @@ CONTRACT = """Contract: Order
   id      int64  @required
   amount  int64  @range(min=0)
   @key(id)
+
+Contract: Event
+  id      int64
+  amount  int64
 """
 
 FEATURE = """Feature: Orders
@@ -27,7 +31,7 @@ Scenario: Upsert
   @sink(type=postgres, connection=shop, table=orders, contract=Order, mode=merge)
 
 Scenario: Stream
-  @source(type=csv, path="in/*.csv", contract=Order, stream=true) as orders
+  @source(type=csv, path="in/*.csv", contract=Event, stream=true) as orders
   @sink(type=delta, path="out/stream", mode=append)
 """
 
