@@ -55,7 +55,7 @@ def build(runi, space, features, rounds):
 def verify(runi, space, megabytes, rounds):
     run(space.parent, runi, "init", space)
     manifest, feature = space / "Runi.toml", space / "features/orders.dsl"
-    manifest.write_text(manifest.read_text().replace("[workspace]", '[workspace]\nversion = "1.0.0"', 1))
+    manifest.write_text(manifest.read_text().replace('version = "0.1.0"', 'version = "1.0.0"'))
     rows, goldens = megabytes * 1_000_000 // ROW_BYTES, ""
     for first in range(0, rows, ROWS_PER_FILE):
         ids, name = range(first + 1, min(first + ROWS_PER_FILE, rows) + 1), f"golden/big{first}"

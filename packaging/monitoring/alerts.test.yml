@@ -14,6 +14,10 @@ tests:
       - { series: 'runi_last_run_quarantined_ratio{instance="a", stage="new"}', values: _x21 0.5x20 }
       - { series: 'runi_schedule_late_seconds{instance="a", scenario="s"}', values: 0x20 60+60x20 }
       - { series: 'runi_longest_wait_seconds{instance="a", herd="h"}', values: 2400+60x41 }
+      # One run continues, one ends, and one is killed.
+      - { series: 'runi_active_heartbeat_timestamp_seconds{instance="a", scenario="r"}', values: 0+60x41 }
+      - { series: 'runi_active_heartbeat_timestamp_seconds{instance="a", scenario="s"}', values: 0+60x10 stale }
+      - { series: 'runi_active_heartbeat_timestamp_seconds{instance="a", scenario="t"}', values: 0+60x20 1200x20 }
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
       - { series: 'runi_budget_used_ratio{instance="b", herd="h", limit="warn"}', values: 0.99x20 1.3x20 }
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="stop"}', values: 0.8x20 1x20 }
@@ -53,6 +57,7 @@ tests:
           - { labels: '{alertname="RuniDataIsOld"}', value: 1 }
           - { labels: '{alertname="RuniManyRowsQuarantined"}', value: 1 }
           - { labels: '{alertname="RuniRunsWait"}', value: 1 }
+          - { labels: '{alertname="RuniRunKilled"}', value: 1 }
           - { labels: '{alertname="RuniBudgetWarning"}', value: 1 }
           - { labels: '{alertname="RuniBudgetUsedUp"}', value: 1 }
           - { labels: '{alertname="RuniServerUnreachable"}', value: 1 }

@@ -62,6 +62,13 @@ groups:
         annotations:
           summary: "A run of the herd {{ $labels.herd }} has waited for more than an hour."
           description: "`runi runs ps` says what it waits for."
+      # Only without a cluster. A killed `runi run` cannot remove its gauges from `RUNI_METRICS_FILE`.
+      - alert: RuniRunKilled
+        expr: time() - runi_active_heartbeat_timestamp_seconds > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "A run of {{ $labels.scenario }} in {{ $labels.environment }} has stopped reporting, and was probably killed."
+          description: "Its other gauges are out of date. The next `runi run` removes them."
       - alert: RuniBudgetWarning
         expr: max without (instance) (runi_budget_used_ratio{limit="warn"}) >= 1
         labels: { severity: warning }

@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(crate) const MAX_RECORD: usize = 1 << 20;
 /// The maximum number of stale intervals in one report. A later run reports the others.
 const MAX_STALE_INTERVALS: usize = 20_000;
-/// The maximum number of ranges of loaded intervals in one report. The newest are kept.
+/// The maximum number of ranges of loaded intervals in one report.
 const MAX_LOADED_RANGES: usize = 1000;
 /// The exit code for errors in the workspace or its data.
 const PROBLEMS: i32 = 1;
@@ -168,6 +168,8 @@ fn stale_intervals(output: &Value) -> Vec<String> {
         .collect()
 }
 
+/// The cluster takes each interval that a report omits for deleted. So if there are too many ranges,
+/// the oldest are joined, and a later run reports their gaps.
 fn loaded_intervals(output: &Value) -> Vec<IntervalRange> {
     let range = |range: &Value| {
         Some(IntervalRange {
@@ -176,11 +178,15 @@ fn loaded_intervals(output: &Value) -> Vec<IntervalRange> {
         })
     };
 
-    let ranges = output["loaded_intervals"]
-        .as_array()
-        .map_or(&[][..], Vec::as_slice);
-    let older = ranges.len().saturating_sub(MAX_LOADED_RANGES);
-    ranges.iter().skip(older).filter_map(range).collect()
+    let reported = output["loaded_intervals"].as_array().into_iter().flatten();
+    let mut ranges: Vec<IntervalRange> = reported.filter_map(range).collect();
+
+    let excess = ranges.len().saturating_sub(MAX_LOADED_RANGES);
+    let oldest = ranges.drain(..excess).next();
+    if let Some((oldest, joined)) = oldest.zip(ranges.first_mut()) {
+        joined.first = oldest.first;
+    }
+    ranges
 }
 
 /// Normalizes the exit code, regardless of which process in the slice received a signal.
@@ -291,4 +297,30 @@ fn signal_name(signal: i32) -> String {
         return name.to_owned();
     }
     signal.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runi_model::interval::Interval;
+    use serde_json::json;
+
+    #[test]
+    fn a_long_report_omits_no_loaded_interval() {
+        let first: Interval = "2020-01-01".parse().unwrap();
+        let days: Vec<String> = std::iter::successors(Some(first), |day| Some(day.next().next()))
+            .take(MAX_LOADED_RANGES + 2)
+            .map(|day| day.to_string())
+            .collect();
+        let ranges: Vec<Value> = days
+            .iter()
+            .map(|day| json!({"first": day, "last": day}))
+            .collect();
+
+        let reported = loaded_intervals(&json!({"loaded_intervals": ranges}));
+        assert_eq!(reported.len(), MAX_LOADED_RANGES);
+        assert_eq!(reported[0].first, days[0]);
+        assert_eq!(reported[0].last, days[2]);
+        assert_eq!(reported[1].first, days[3]);
+    }
 }

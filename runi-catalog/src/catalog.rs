@@ -6,7 +6,8 @@ use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{
-    ContractBinding, DataLocation, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
+    ContractBinding, DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
+    SourceNode,
 };
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
@@ -48,8 +49,14 @@ pub struct Dataset {
     pub moved: BTreeSet<String>,
     /// Whether the dataset exists only while an override is active.
     pub is_temporary: bool,
+    /// The datasets that its rows are computed from, or checked against with `@references`.
     pub upstream: BTreeSet<usize>,
+    /// The inverse of `upstream`.
     pub downstream: BTreeSet<usize>,
+    /// All datasets that its writers read, even if only for another sink. A run needs each of them.
+    pub(crate) blocked_by: BTreeSet<usize>,
+    /// The inverse of `blocked_by`.
+    pub(crate) blocks: BTreeSet<usize>,
 }
 
 #[derive(Debug)]
@@ -132,6 +139,51 @@ fn dataset_id(workspace: &str, environment: &str, herd: &str, location: &str) ->
             .as_bytes(),
     );
     hash.to_hex().chars().take(16).collect()
+}
+
+/// The names of the sources that determine the rows of a sink. A quarantine has the rows of all.
+fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
+    let mut pending = vec![sink.input];
+    pending.extend(referenced_sources(pipeline, sink.contract.as_deref()));
+
+    let mut reached = BTreeSet::new();
+    while let Some(id) = pending.pop() {
+        let is_new = reached.insert(id);
+        let Some(node) = pipeline.nodes.get(id.index()).filter(|_| is_new) else {
+            continue;
+        };
+
+        pending.extend(referenced_sources(pipeline, node.contract.as_deref()));
+        match &node.kind {
+            NodeKind::Source(source) => {
+                pending.extend(referenced_sources(pipeline, source.contract.as_deref()));
+            }
+            NodeKind::Rows(rows) => pending.push(rows.input),
+            NodeKind::Query(query) => pending.extend(query.views.iter().map(|(_, view)| *view)),
+        }
+    }
+
+    pipeline
+        .sources()
+        .filter(|(node, _)| sink.route == RowRoute::Invalid || reached.contains(&node.id))
+        .map(|(node, _)| node.name.as_str())
+        .collect()
+}
+
+/// The sources against which the `@references` of a contract are checked.
+fn referenced_sources(pipeline: &Pipeline, binding: Option<&ContractBinding>) -> Vec<NodeId> {
+    let references = binding.map_or(&[][..], |it| it.contract.references.as_slice());
+    let is_referenced = |target: &ContractBinding| {
+        references
+            .iter()
+            .any(|reference| reference.contract == target.contract.name)
+    };
+
+    pipeline
+        .sources()
+        .filter(|(_, source)| source.contract.as_deref().is_some_and(is_referenced))
+        .map(|(node, _)| node.id)
+        .collect()
 }
 
 impl Catalog {
@@ -371,14 +423,13 @@ impl Catalog {
                 .copied()
                 .filter(|other| *other != at)
         };
-        // A scenario waits for all of its sources, even for one that only serves `@references`.
+        for from in sources_of(pipeline, sink).into_iter().flat_map(datasets) {
+            self.datasets[from].downstream.insert(at);
+            self.datasets[at].upstream.insert(from);
+        }
         for from in read.keys().copied().flat_map(datasets) {
-            self.datasets
-                .get_mut(from)
-                .map(|dataset| dataset.downstream.insert(at));
-            self.datasets
-                .get_mut(at)
-                .map(|dataset| dataset.upstream.insert(from));
+            self.datasets[from].blocks.insert(at);
+            self.datasets[at].blocked_by.insert(from);
         }
 
         for lineage in pipeline

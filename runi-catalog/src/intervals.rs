@@ -58,7 +58,8 @@ impl IntervalRange {
     }
 
     /// Sorts ranges, and merges those that overlap or touch.
-    fn merged(ranges: impl IntoIterator<Item = Self>) -> Vec<Self> {
+    #[must_use]
+    pub fn merged(ranges: impl IntoIterator<Item = Self>) -> Vec<Self> {
         let mut merged: Vec<Self> = Vec::new();
         for range in BTreeSet::from_iter(ranges) {
             match merged.last_mut() {

@@ -308,7 +308,7 @@ impl RatedCatalog {
         let mut outcomes = outcomes.into_iter();
         let rate = |dataset: &Dataset| {
             let inputs: Vec<_> = dataset
-                .upstream
+                .blocked_by
                 .iter()
                 .filter_map(|at| changes.get(*at))
                 .collect();
@@ -433,13 +433,13 @@ fn upstream_first(catalog: &Catalog) -> Vec<usize> {
     let mut waiting: Vec<usize> = catalog
         .datasets
         .iter()
-        .map(|it| it.upstream.len())
+        .map(|it| it.blocked_by.len())
         .collect();
     let mut order: Vec<usize> = (0..waiting.len()).filter(|at| waiting[*at] == 0).collect();
 
     let mut next = 0;
     while let Some(&index) = order.get(next) {
-        for &reader in &catalog.datasets[index].downstream {
+        for &reader in &catalog.datasets[index].blocks {
             waiting[reader] -= 1;
             if waiting[reader] == 0 {
                 order.push(reader);
@@ -468,11 +468,14 @@ fn inherit_problem(catalog: &Catalog, ratings: &mut [Rating], index: usize) {
         let explains = match own.status.health {
             Health::Failed => is_absent && upstream.outcome.explains_failure_of(&own.outcome),
             Health::Missing => is_absent,
-            _ => true,
+            // Its scenario may be waiting for any of its sources.
+            Health::Stale => true,
+            // The old rows of a source only reach the datasets that are computed from it.
+            _ => is_absent || dataset.upstream.contains(&at),
         };
         (upstream.status.health.propagates() && explains && !is_sibling(at)).then_some(root)
     };
-    let roots = dataset.upstream.iter().copied().filter_map(root_behind);
+    let roots = dataset.blocked_by.iter().copied().filter_map(root_behind);
     let Some(root) = roots.min_by_key(|root| ratings[*root].status.health) else {
         return;
     };
@@ -557,6 +560,7 @@ impl<'a> DatasetRow<'a> {
         }
     }
 
+    /// The status in a cluster, where only runs can inspect storage.
     #[must_use]
     pub fn status_to_api(&self, allows: Allows<'_>) -> api::DatasetStatus {
         let root = self.root_cause();
@@ -573,6 +577,7 @@ impl<'a> DatasetRow<'a> {
                 .filter(|_| may_read_runs)
                 .map(IntervalRange::to_api)
                 .collect(),
+            observed: self.outcome.published.map(Into::into),
         }
     }
 }

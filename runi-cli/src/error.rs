@@ -1,4 +1,4 @@
-//! Command errors, with their hints and exit codes, and conversions from library errors.
+//! Command errors, with their hints, and conversions from library errors.
 
 use runi_diff::RequestError;
 use runi_diff::git::GitError;
@@ -6,7 +6,7 @@ use runi_engine::EngineError;
 use runi_interop::discovery::DiscoveryError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
-use runi_io::{ErrorCategory, StorageError};
+use runi_io::StorageError;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
@@ -14,51 +14,10 @@ use runi_model::diagnostics::nearest;
 use runi_model::error::MissingFeature;
 use runi_sbom::ArtifactError;
 use runi_state::StateError;
+use std::io::ErrorKind;
 use std::path::Path;
-use std::process::ExitCode;
 
-/// The result of a command, which determines the exit code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Exit {
-    Ok = 0,
-    /// Problems in the workspace or its data.
-    Problems = 1,
-    /// Invalid arguments.
-    Usage = 2,
-    /// Differences, such as unformatted files or a broken log.
-    Differences = 3,
-    /// A problem with the host or an external system, such as a file that cannot be written.
-    Environment = 4,
-    /// An output was not committed because of a concurrent write.
-    Conflict = 5,
-    /// Stopped by a signal.
-    Interrupted = 130,
-}
-
-impl Exit {
-    /// Converts a process exit code. Unknown codes map to [`Self::Environment`].
-    pub(crate) fn from_code(code: u32) -> Self {
-        let known = [
-            Self::Ok,
-            Self::Problems,
-            Self::Usage,
-            Self::Differences,
-            Self::Conflict,
-            Self::Interrupted,
-        ];
-        known
-            .into_iter()
-            .find(|exit| *exit as u32 == code)
-            .unwrap_or(Self::Environment)
-    }
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        Self::from(exit as u8)
-    }
-}
+pub(crate) use runi_embed::Exit;
 
 #[derive(Debug)]
 pub(crate) struct CommandError {
@@ -113,10 +72,16 @@ impl CommandError {
     /// For `map_err`: `action` is what failed, such as `read`.
     pub(crate) fn io(action: &str, path: impl AsRef<Path>) -> impl Fn(std::io::Error) -> Self {
         move |error| {
-            Self::environment(format!(
-                "cannot {action} `{}`: {error}",
-                path.as_ref().display()
-            ))
+            let path = path.as_ref();
+            let failure =
+                Self::environment(format!("cannot {action} `{}`: {error}", path.display()));
+            match error.kind() {
+                ErrorKind::NotFound => failure.suggest_path(path, "check the spelling of the path"),
+                ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+                    failure.hint("check your permissions on this path and its parent directories")
+                }
+                _ => failure,
+            }
         }
     }
 
@@ -139,6 +104,15 @@ impl CommandError {
         ))
     }
 
+    /// As [`Self::suggest`], with an existing path that is similar to the missing `path`.
+    pub(crate) fn suggest_path(self, path: &Path, otherwise: impl Into<String>) -> Self {
+        let similar = crate::files::similar_path(path);
+        let shown = similar
+            .as_deref()
+            .map(|similar| similar.strip_prefix(".").unwrap_or(similar));
+        self.suggest(shown.and_then(Path::to_str), otherwise)
+    }
+
     /// Adds the code, and a hint to `runi explain`.
     pub(crate) fn explained(mut self, code: &str) -> Self {
         self.code = Some(code.to_owned());
@@ -158,17 +132,6 @@ impl CommandError {
 impl From<MissingFeature> for CommandError {
     fn from(error: MissingFeature) -> Self {
         Self::environment(error.to_string()).explained(error.code())
-    }
-}
-
-impl From<ErrorCategory> for Exit {
-    fn from(category: ErrorCategory) -> Self {
-        match category {
-            ErrorCategory::Data => Self::Problems,
-            ErrorCategory::Environment => Self::Environment,
-            ErrorCategory::Conflict => Self::Conflict,
-            ErrorCategory::Interrupted => Self::Interrupted,
-        }
     }
 }
 
@@ -266,35 +229,40 @@ impl From<GenerateError> for CommandError {
 
 impl From<OpenError> for CommandError {
     fn from(error: OpenError) -> Self {
+        let failure = Self::new(Exit::from(&error), error.to_string());
         match &error {
-            OpenError::NotAWorkspace(_) => Self::usage(error.to_string())
-                .hint("create a workspace with `runi init`, or select one with `-C DIR`"),
-            OpenError::UnknownEnvironment { .. } => Self::usage(error.to_string())
-                .hint("add `[env.NAME]` to Runi.toml, or choose another `--env`"),
+            OpenError::NotAWorkspace(_) => {
+                failure.hint("create a workspace with `runi init`, or select one with `-C DIR`")
+            }
+            OpenError::UnknownEnvironment { .. } => {
+                failure.hint("add `[env.NAME]` to Runi.toml, or choose another `--env`")
+            }
             OpenError::UnknownVariable { name, known } => {
-                Self::usage(error.to_string()).hint(match nearest(name, known) {
+                failure.hint(match nearest(name, known) {
                     Some(similar) => format!("did you mean `--var {similar}=…`?"),
                     None => format!("add `{name} = …` under `[vars]` in Runi.toml"),
                 })
             }
-            OpenError::InvalidVariable { .. } => Self::usage(error.to_string())
-                .hint("write `--var NAME=VALUE`, such as `--var day=2026-01-05`"),
-            OpenError::Io { source, .. } | OpenError::List { source } => {
-                Self::environment(format!("{error}: {source}"))
+            OpenError::InvalidVariable { .. } => {
+                failure.hint("write `--var NAME=VALUE`, such as `--var day=2026-01-05`")
             }
+            OpenError::Io { source, .. } | OpenError::List { source } => Self {
+                message: format!("{error}: {source}"),
+                ..failure
+            },
         }
     }
 }
 
 impl From<SelectError> for CommandError {
     fn from(error: SelectError) -> Self {
-        let message = error.to_string();
+        let failure = Self::new(Exit::from(&error), error.to_string());
         match error {
-            SelectError::Cycle(_) => Self::problems(message).hint("change what one of them reads"),
+            SelectError::Cycle(_) => failure.hint("change what one of them reads"),
             SelectError::NoMatch {
                 near: Some(near), ..
-            } => Self::usage(message).hint(format!("did you mean `{near}`?")),
-            _ => Self::usage(message).hint("`runi compile --emit plan` lists all scenarios"),
+            } => failure.hint(format!("did you mean `{near}`?")),
+            _ => failure.hint("`runi compile --emit plan` lists all scenarios"),
         }
     }
 }

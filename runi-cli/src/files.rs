@@ -1,12 +1,14 @@
 //! Reads and changes the files of a workspace.
 
 use crate::error::CommandError;
+use crate::interrupt;
 use crate::shell::Shell;
+use runi_model::diagnostics::nearest;
 use runi_model::ir::scheme;
 use runi_model::name::MANIFEST;
 use similar::TextDiff;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// Rejects a URL in an argument that only accepts local paths. The message omits the URL, which may
@@ -19,6 +21,20 @@ pub(crate) fn require_local(argument: &str) -> Result<(), CommandError> {
         .hint("download the data, and pass its local path")),
         None => Ok(()),
     }
+}
+
+/// For a path that does not exist, the one with the most similar name in the same directory.
+pub(crate) fn similar_path(path: &Path) -> Option<PathBuf> {
+    if path.symlink_metadata().is_ok() {
+        return None;
+    }
+
+    let absolute = std::path::absolute(path).ok()?;
+    let names: Vec<String> = std::fs::read_dir(absolute.parent()?)
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect();
+    nearest(path.file_name()?.to_str()?, &names).map(|name| path.with_file_name(name))
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, CommandError> {
@@ -34,6 +50,7 @@ pub(crate) fn read_or_empty(path: &Path) -> Result<String, CommandError> {
 }
 
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CommandError> {
+    let _deferred = interrupt::defer_exit();
     runi_state::write_file(path, text.as_bytes()).map_err(CommandError::io("write", path))
 }
 
@@ -73,6 +90,8 @@ pub(crate) fn change_manifest(
             CommandError::problems("`Runi.toml` is not valid TOML")
                 .hint("`runi check` shows the problem")
         })?;
+
+        let _deferred = interrupt::defer_exit();
         before()?;
         write(&path, &text)
     })

@@ -2,18 +2,28 @@
 
 use crate::comparison::today;
 use crate::error::CommandError;
-use runi_lang::workspace::manifest::{SignaturePurpose, WorkspaceManifest};
+use crate::{files, interrupt};
+use runi_lang::workspace::manifest::{FILE, KeyOwner, SignaturePurpose, WorkspaceManifest};
 use runi_model::diagnostics::artifacts::UNUSABLE_KEY;
-use runi_sbom::{ArtifactSigner, KeyStoreError, SignerRequest, SigningKey, create_private_key};
+use runi_model::diagnostics::nearest;
+use runi_model::text::quoted;
+use runi_sbom::{
+    ArtifactSigner, KeyStoreError, SignerRequest, create_private_key, private_key_path,
+};
 use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const PASSPHRASE_VARIABLE: &str = "RUNI_KEY_PASSPHRASE";
 /// The minimum length of a new passphrase.
 const MIN_PASSPHRASE: usize = 8;
 
-/// Prompts for a passphrase, and creates a key with it.
-pub(crate) fn create() -> Result<SigningKey, CommandError> {
+/// Prompts for a passphrase, creates a key with it, and returns the path of the private key.
+/// `add_key` adds the public key to the text of `Runi.toml`, as in [`files::change_manifest`].
+pub(crate) fn create(
+    root: &Path,
+    add_key: impl FnOnce(&str, KeyOwner) -> Option<String>,
+) -> Result<PathBuf, CommandError> {
     let passphrase = read_passphrase("Passphrase for the new key: ")?;
     if passphrase.chars().count() < MIN_PASSPHRASE {
         return Err(CommandError::usage(format!(
@@ -24,7 +34,21 @@ pub(crate) fn create() -> Result<SigningKey, CommandError> {
         return Err(CommandError::usage("the passphrases differ"));
     }
 
-    Ok(create_private_key(&passphrase)?)
+    let _deferred = interrupt::defer_exit();
+    let key = create_private_key(&passphrase)?.public();
+    let path = private_key_path(key)?;
+    let public = key.to_base64();
+
+    let owner = KeyOwner::Key {
+        public: public.clone(),
+    };
+    let added = files::change_manifest(root, |text| add_key(text, owner), || Ok(()));
+
+    // A write can also fail after it has replaced the file, and the private key is then needed.
+    if added.is_err() && files::read(&root.join(FILE)).is_ok_and(|text| !text.contains(&public)) {
+        let _ = std::fs::remove_file(&path);
+    }
+    added.map(|()| path)
 }
 
 /// Loads a signer as [`SignerRequest::load`] does. `flag` is what selects a key on the command
@@ -44,11 +68,17 @@ pub(crate) fn load(
 
     let loaded = request.load(|name| read_passphrase(&format!("Passphrase of the key `{name}`: ")));
     loaded.map_err(|error| {
-        let KeyStoreError::SeveralKeys { names } = &error else {
-            return error.into();
+        let hint = match &error {
+            KeyStoreError::SeveralKeys { names } => {
+                let choices = quoted(names.iter().map(|name| format!("{flag}{name}")));
+                Some(format!("choose one: {choices}"))
+            }
+            KeyStoreError::UnknownKey { name } => nearest(name, manifest.keys.keys())
+                .map(|near| format!("did you mean `{flag}{near}`?")),
+            _ => None,
         };
-        let choices: Vec<String> = names.iter().map(|name| format!("`{flag}{name}`")).collect();
-        CommandError::from(error).hint(format!("choose one: {}", choices.join(", ")))
+        hint.into_iter()
+            .fold(CommandError::from(error), CommandError::hint)
     })
 }
 

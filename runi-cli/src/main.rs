@@ -12,6 +12,7 @@ mod error;
 mod executors;
 mod files;
 mod host;
+mod interrupt;
 mod intervals;
 mod keys;
 mod live;
@@ -98,6 +99,14 @@ fn run_command(slice: Option<SliceRequest>) -> ExitCode {
             };
         }
     };
+
+    // An agent stops its slices itself, and in the REPL, Ctrl-C only cancels a query.
+    if slice.is_none()
+        && !matches!(cli.command, commands::Command::Repl(_))
+        && let Err(error) = interrupt::install_handler()
+    {
+        return host::resource_error(error);
+    }
     cli.global.slice = slice.map(Arc::new);
 
     let shell = shell::Shell::new(&cli.global);

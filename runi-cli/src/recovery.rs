@@ -7,7 +7,6 @@ use runi_io::StorageError;
 use runi_io::commit::{RecoveredCommits, SweepReport, sweep};
 use runi_io::connector::Connectors;
 use runi_model::diagnostics::run::OUTPUT_CONFLICT;
-use runi_model::record::NotWritten;
 use std::path::Path;
 
 /// Which result of a recovery stops the command. The others are only reported.
@@ -29,7 +28,7 @@ pub(crate) fn recover(
 ) -> Result<RecoveredCommits, CommandError> {
     let mut report = sweep(root, connectors)?;
     let error = match policy {
-        RecoveryPolicy::StopOnConflict => has_conflict(&report.commits).then(|| {
+        RecoveryPolicy::StopOnConflict => report.commits.blocks_runs().then(|| {
             CommandError::new(
                 Exit::Conflict,
                 "another writer changed the outputs of a killed run",
@@ -52,18 +51,11 @@ pub(crate) fn recover(
 /// The exit code of a command that otherwise succeeded. An output that a killed run lost does not
 /// stop the command, but still fails it.
 pub(crate) fn exit_code(recovered: &RecoveredCommits) -> Exit {
-    if recovered.conflicts.is_empty() {
-        Exit::Ok
-    } else {
+    if recovered.has_lost_outputs() {
         Exit::Conflict
+    } else {
+        Exit::Ok
     }
-}
-
-fn has_conflict(recovered: &RecoveredCommits) -> bool {
-    recovered
-        .conflicts
-        .iter()
-        .any(|(_, output)| matches!(output.reason, NotWritten::Conflict { .. }))
 }
 
 fn print_report(report: &SweepReport, shell: &Shell) {

@@ -124,7 +124,7 @@ pub(crate) fn loaded_intervals(
         first: span.first,
         last: span.last,
     });
-    Some(ranges.collect())
+    Some(IntervalRange::merged(ranges))
 }
 
 fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions) -> StoredStatus {

@@ -13,7 +13,7 @@ use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{
     AttemptTelemetry, DatasetNamer, DeliveryStats, EndCause, EnvironmentOutputs, RunTelemetry,
     ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry, TelemetrySettings, TraceParent,
-    WorkSummary, describe_active_runs,
+    WorkSummary, describe_active_runs, describe_heartbeat,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -90,8 +90,8 @@ pub(crate) struct TelemetryExporter<'a> {
     parent: Option<TraceParent>,
     pub metrics_file: Option<MetricsFile>,
     wants_metrics: bool,
-    /// Whether the totals were stored. `None` until they change.
-    stored: Option<io::Result<()>>,
+    /// The first failure to store the totals.
+    store_error: Option<io::Error>,
     /// By scenario slug.
     open: BTreeMap<String, OpenRun<'a>>,
 }
@@ -141,7 +141,7 @@ impl<'a> TelemetryExporter<'a> {
             parent: settings.parent,
             metrics_file,
             wants_metrics: settings.wants_metrics(),
-            stored: None,
+            store_error: None,
             open: BTreeMap::new(),
             telemetry: Telemetry::new(settings),
         }
@@ -308,7 +308,7 @@ impl<'a> TelemetryExporter<'a> {
             overwrite(&path, serde_json::to_vec(&(&run.scenario, &totals))?)
                 .map_err(cannot_write(&path))
         });
-        self.stored = Some(self.stored.take().unwrap_or(Ok(())).and(stored));
+        self.store_error = self.store_error.take().or(stored.err());
         self.telemetry.push(&run.scenario, &totals);
     }
 
@@ -362,6 +362,7 @@ impl MetricsFile {
         for run in active {
             if let Some(scenario) = self.selected.iter().find(|it| it.name == run.slug) {
                 describe_active_runs(scenario, std::slice::from_ref(&run.progress), &mut metrics);
+                describe_heartbeat(scenario, &mut metrics);
             }
         }
 
@@ -375,11 +376,10 @@ impl Drop for TelemetryExporter<'_> {
         while let Some(slug) = self.open.keys().next().cloned() {
             self.end(&slug);
         }
-        if let Some(Err(error)) = self
-            .stored
-            .take()
-            .map(|stored| stored.and_then(|()| self.write_metrics()))
-        {
+
+        // Even if nothing has run, this removes the gauges of a command that was killed.
+        let stored = self.store_error.take().map_or(Ok(()), Err);
+        if let Err(error) = stored.and_then(|()| self.write_metrics()) {
             self.shell
                 .warn(&format!("telemetry: the metrics are not stored: {error}"));
         }

@@ -44,10 +44,8 @@ fn existing_directory(global: &GlobalArgs) -> Result<&Path, CommandError> {
     if start.is_dir() {
         Ok(start)
     } else {
-        Err(CommandError::usage(format!(
-            "`{}` is not a directory",
-            start.display()
-        )))
+        let error = CommandError::usage(format!("`{}` is not a directory", start.display()));
+        Err(error.suggest_path(start, "pass the directory of a workspace to `-C`"))
     }
 }
 
@@ -110,7 +108,8 @@ pub(crate) fn select(
     let mut selected = workspace.runnable(&*engine(), &report, selectors, missing)?;
     // A cluster gives each scenario its own slice, and that includes materialized steps.
     if let (Some(_), [slug]) = (&global.slice, selectors) {
-        keep_only(&mut selected.pipelines, slug);
+        let is_own = |pipeline: &Pipeline| pipeline.slug == *slug || !pipeline.stores_step();
+        selected.pipelines.retain(is_own);
     }
 
     if !selected.is_ready() {
@@ -144,14 +143,6 @@ pub(crate) fn select(
         shell.warn("the workspace has no scenarios; add a `*.dsl` file in `features/`");
     }
     Ok((workspace, selected))
-}
-
-/// If a scenario has this slug or name, removes all others, such as its materialized steps.
-pub(crate) fn keep_only(pipelines: &mut Vec<Pipeline>, name: &str) {
-    let is_named = |pipeline: &Pipeline| pipeline.slug == name || pipeline.scenario == name;
-    if pipelines.iter().any(is_named) {
-        pipelines.retain(is_named);
-    }
 }
 
 /// What this process contributes to its runs.

@@ -123,10 +123,7 @@ impl SidePair {
     pub fn select_environment(&mut self, name: &str) -> Result<(), RequestError> {
         let environments = &self.head.manifest.environments;
         if self.head.has_manifest() && !environments.contains_key(name) {
-            let known = environments
-                .keys()
-                .map(|name| format!("`{name}`"))
-                .collect();
+            let known = environments.keys().cloned().collect();
             return Err(OpenError::UnknownEnvironment {
                 name: name.to_owned(),
                 known,

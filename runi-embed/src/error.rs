@@ -1,5 +1,6 @@
 //! The errors of this crate, and their exit codes.
 
+use crate::Exit;
 use runi_engine::runner::{BackfillError, RunnerSummary};
 use runi_io::{ErrorCategory, StorageError};
 use runi_lang::select::SelectError;
@@ -38,8 +39,8 @@ pub enum Error {
     #[error(transparent)]
     Recovery(#[from] StorageError),
 
-    /// A killed run could not publish these outputs. Nothing else has run, and the error is reported
-    /// only once.
+    /// A killed run could not publish these outputs. If another writer had changed one of them,
+    /// nothing else has run. The error is reported only once.
     #[error(
         "a killed run could not publish `{}`; review the output, and run again",
         paths.join("`, `")
@@ -63,23 +64,17 @@ impl Error {
     /// 2 for usage, 4 for the environment, 5 for a write conflict and 130 for an interrupt.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
-        let category = match self {
-            Self::Compile { .. } | Self::Select(SelectError::Cycle(_)) => ErrorCategory::Data,
-            Self::Open(OpenError::Io { .. } | OpenError::List { .. }) | Self::Thread(_) => {
-                ErrorCategory::Environment
-            }
-            Self::Backfill(BackfillError::Engine(error)) => error.category(),
-            Self::Recovery(error) => error.category(),
-            Self::UnpublishedOutputs { .. } => ErrorCategory::Conflict,
-            Self::Failed { category, .. } => *category,
-            Self::Open(_) | Self::Select(_) | Self::Backfill(_) | Self::NoStream => return 2,
+        let exit = match self {
+            Self::Open(error) => Exit::from(error),
+            Self::Select(error) => Exit::from(error),
+            Self::Compile { .. } => Exit::Problems,
+            Self::Backfill(BackfillError::Engine(error)) => Exit::from(error.category()),
+            Self::Backfill(_) | Self::NoStream => Exit::Usage,
+            Self::Recovery(error) => Exit::from(error.category()),
+            Self::UnpublishedOutputs { .. } => Exit::Conflict,
+            Self::Failed { category, .. } => Exit::from(*category),
+            Self::Thread(_) => Exit::Environment,
         };
-
-        match category {
-            ErrorCategory::Data => 1,
-            ErrorCategory::Environment => 4,
-            ErrorCategory::Conflict => 5,
-            ErrorCategory::Interrupted => 130,
-        }
+        exit as u8
     }
 }

@@ -4,7 +4,8 @@ use crate::Error;
 use crate::limits::{STACK_SIZE, default_jobs};
 use runi_engine::run::{RunOptions, RunOutcome, follow_all};
 use runi_engine::runner::{IntervalRange, Runner, RunnerEvent, RunnerRequest, RunnerSummary};
-use runi_io::commit::sweep;
+use runi_io::commit::{RecoveredCommits, sweep};
+use runi_io::dataset::Resolution;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use std::sync::Arc;
@@ -22,7 +23,15 @@ pub struct RunRequest {
     pub force: bool,
     /// Whether a failure stops only its downstream scenarios.
     pub keep_going: bool,
+    /// How to resolve differences between a scenario and its stored state.
+    /// [`Resolution::FullRefresh`] deletes the stored rows without asking.
+    pub resolution: Resolution,
+    /// Whether to continue despite lost records or an incompatible checkpoint. With a `start`, a new
+    /// interval without input is loaded as empty.
+    pub accept_gaps: bool,
 }
+
+type RecoveryCallback = Box<dyn Fn(&RecoveredCommits) + Send + Sync>;
 
 /// The scenarios that [`Project::compile`](crate::Project::compile) has selected. A job can run any
 /// number of times.
@@ -30,11 +39,16 @@ pub struct RunRequest {
 pub struct Job {
     pipelines: Vec<Pipeline>,
     options: RunOptions,
+    on_recovery: Option<RecoveryCallback>,
 }
 
 impl Job {
     pub(crate) fn new(pipelines: Vec<Pipeline>, options: RunOptions) -> Self {
-        Self { pipelines, options }
+        Self {
+            pipelines,
+            options,
+            on_recovery: None,
+        }
     }
 
     /// Sets the bytes that joins, sorts and aggregates may use before they spill to disk, like
@@ -42,6 +56,16 @@ impl Job {
     pub fn memory_limit(mut self, bytes: usize) -> Self {
         self.options.memory_limit = bytes;
         self.options.jobs = default_jobs(bytes);
+        self
+    }
+
+    /// Sets a callback for the result of recovering killed runs, which precedes each
+    /// [`run`](Self::run) and [`follow`](Self::follow).
+    pub fn on_recovery(
+        mut self,
+        callback: impl Fn(&RecoveredCommits) + Send + Sync + 'static,
+    ) -> Self {
+        self.on_recovery = Some(Box::new(callback));
         self
     }
 
@@ -63,26 +87,39 @@ impl Job {
         request: &RunRequest,
         mut on_event: impl FnMut(RunnerEvent<'_>) + Send,
     ) -> Result<RunnerSummary, Error> {
-        let options = RunOptions {
+        let mut options = RunOptions {
             force: request.force,
+            resolution: request.resolution,
+            accepts_missing_inputs: request.accept_gaps && request.start.is_some(),
             ..self.options.clone()
         };
+        options.stream.accepts_gaps = request.accept_gaps;
+
+        let never_skipped = self
+            .pipelines
+            .iter()
+            .filter(|pipeline| request.accept_gaps && pipeline.has_checkpoints())
+            .map(|pipeline| pipeline.slug.clone())
+            .collect();
         let request = RunnerRequest {
             range: IntervalRange {
                 start: request.start,
                 end: request.end,
             },
             keep_going: request.keep_going,
+            never_skipped,
             names_inputs: false,
             ..RunnerRequest::default()
         };
 
-        let summary = with_large_stack(|| {
-            self.recover()?;
-            Ok(Runner::new(&self.pipelines, &options, &request)?.run(&mut on_event))
+        let (recovered, summary) = with_large_stack(|| {
+            let recovered = self.recover()?;
+            let summary = Runner::new(&self.pipelines, &options, &request)?.run(&mut on_event);
+            Ok((recovered, summary))
         })?;
 
         match summary.category() {
+            None if recovered.has_lost_outputs() => Err(unpublished_outputs(recovered)),
             None => Ok(summary),
             Some(category) => Err(Error::Failed {
                 category,
@@ -106,12 +143,14 @@ impl Job {
             return Err(Error::NoStream);
         }
 
-        let failure = with_large_stack(|| {
-            self.recover()?;
-            Ok(follow_all(&self.pipelines, &self.options, &mut on_batch))
+        let (recovered, failure) = with_large_stack(|| {
+            let recovered = self.recover()?;
+            let failure = follow_all(&self.pipelines, &self.options, &mut on_batch);
+            Ok((recovered, failure))
         })?;
 
         match failure {
+            None if recovered.has_lost_outputs() => Err(unpublished_outputs(recovered)),
             None => Ok(()),
             Some(category) => Err(Error::Failed {
                 category,
@@ -121,16 +160,23 @@ impl Job {
     }
 
     /// Completes the commits of killed runs, and removes their temporary files.
-    fn recover(&self) -> Result<(), Error> {
-        let report = sweep(&self.options.root, &self.options.connectors)?;
-
-        let conflicts = report.commits.conflicts.into_iter();
-        let paths: Vec<String> = conflicts.map(|(_, output)| output.path).collect();
-        if paths.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::UnpublishedOutputs { paths })
+    fn recover(&self) -> Result<RecoveredCommits, Error> {
+        let recovered = sweep(&self.options.root, &self.options.connectors)?.commits;
+        if let Some(callback) = &self.on_recovery {
+            callback(&recovered);
         }
+
+        if recovered.blocks_runs() {
+            return Err(unpublished_outputs(recovered));
+        }
+        Ok(recovered)
+    }
+}
+
+fn unpublished_outputs(recovered: RecoveredCommits) -> Error {
+    let conflicts = recovered.conflicts.into_iter();
+    Error::UnpublishedOutputs {
+        paths: conflicts.map(|(_, output)| output.path).collect(),
     }
 }
 

@@ -35,17 +35,23 @@
 
 mod context;
 mod error;
+mod exit;
 mod job;
 pub mod limits;
+mod notices;
 mod project;
 
 pub use context::{HostContext, output_redirect};
 pub use error::Error;
+pub use exit::Exit;
 pub use job::{Job, RunRequest};
+pub use notices::{NoticeMessage, RunCommand, describe_gaps, describe_notice};
 pub use project::Project;
 
 pub use runi_engine::run::RunOutcome;
 pub use runi_engine::runner::{RunnerEvent, RunnerSummary};
 pub use runi_io::ErrorCategory;
+pub use runi_io::commit::RecoveredCommits;
+pub use runi_io::dataset::Resolution;
 pub use runi_model::interval::Interval;
 pub use runi_model::record::{RunRecord, RunStatus};

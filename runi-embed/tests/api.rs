@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used)]
 
-use runi_embed::{Error, Job, Project, RunRequest, RunnerSummary};
+use runi_embed::{
+    Error, Job, Project, Resolution, RunCommand, RunRequest, RunnerEvent, RunnerSummary,
+    describe_notice,
+};
 use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
@@ -146,6 +149,51 @@ fn a_range_of_intervals_is_backfilled() {
     };
     let job = compile(&project(&directory), "daily");
     assert_eq!(rows_read(&job.run(&request, |_| {}).unwrap()), [1, 2]);
+}
+
+#[test]
+fn a_missing_interval_is_reported_with_the_command_that_loads_it() {
+    let directory = data();
+    let job = compile(&project(&directory), "daily");
+    let command = RunCommand {
+        program: "pipelines".to_owned(),
+        environment: None,
+        variables: Vec::new(),
+    };
+
+    let first_day = RunRequest {
+        start: "2026-01-01".parse().ok(),
+        end: "2026-01-01".parse().ok(),
+        ..RunRequest::default()
+    };
+    job.run(&first_day, |_| {}).unwrap();
+
+    // Yesterday has no input, but the notices come before its run.
+    let mut messages = Vec::new();
+    let result = job.run(&RunRequest::default(), |event| {
+        if let RunnerEvent::Notice { pipeline, notice } = event {
+            messages.extend(describe_notice(pipeline, notice, &command));
+        }
+    });
+    assert!(result.is_err());
+
+    let advice = "`pipelines daily --start 2026-01-02 --end ";
+    let mut lines = messages.iter().map(ToString::to_string);
+    assert!(lines.any(|line| line.contains(advice)), "{messages:?}");
+}
+
+#[test]
+fn a_full_refresh_reads_all_inputs_again() {
+    let directory = data();
+    let job = compile(&project(&directory), "incremental");
+    run(&job).unwrap();
+    write(&directory, "in/b.csv", "id,amount\n4,1\n");
+
+    let request = RunRequest {
+        resolution: Resolution::FullRefresh,
+        ..RunRequest::default()
+    };
+    assert_eq!(rows_read(&job.run(&request, |_| {}).unwrap()), [4]);
 }
 
 #[test]

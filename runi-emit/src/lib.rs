@@ -47,77 +47,13 @@ pub use dialect::{DuckDbDialect, PostgresDialect, ScriptDialect};
 pub use runi_sql::resolved::Unsupported;
 pub use rust::{RuniDependency, RuniSource, rust};
 
-use runi_model::contract::OnFail;
 use runi_model::diagnostic::{DiagnosticCode, Severity};
 use runi_model::diagnostics::emit::REJECTED_INPUT;
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::{
-    NodeId, Pipeline, RetractionInput, RowCondition, RowRoute, RowsNode, SinkNode, SourceNode,
-    SourceOrigin, WriteMode,
-};
-use runi_model::schema::{Column, Schema};
-use runi_model::sql::SqlBindings;
-use runi_model::types::DataType;
+use runi_model::ir::{Pipeline, SourceOrigin};
 use std::fmt;
 
 type EmitResult<T> = Result<T, Unsupported>;
-
-/// Rejects the first case that applies.
-fn reject(cases: &[(bool, &str)]) -> EmitResult<()> {
-    match cases.iter().find(|(applies, _)| *applies) {
-        Some((_, what)) => Err(Unsupported::new((*what).to_owned())),
-        None => Ok(()),
-    }
-}
-
-/// Rejects a source that a script cannot express.
-fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
-    reject(&[
-        (
-            pipeline.stream.is_some(),
-            "a stream, because it keeps no checkpoint",
-        ),
-        (
-            source.reads_only_new(),
-            "`since=`, because it keeps no checkpoint",
-        ),
-        (
-            source
-                .contract
-                .as_ref()
-                .is_some_and(|binding| !binding.contract.renamed.is_empty()),
-            "`@renamed_from`",
-        ),
-    ])
-}
-
-fn reject_nested_rules(field: &runi_model::contract::Field) -> EmitResult<()> {
-    let mut nested = field.rules.nested.iter();
-    if nested.any(|nested| nested.rules.value_rules().next().is_some()) {
-        return Err(Unsupported::new("a rule on a nested field"));
-    }
-    Ok(())
-}
-
-/// Converts a bound of `@range` or `@length` to SQL. `literal` writes bounds that are not exact
-/// numbers.
-fn range_limit(
-    limit: &str,
-    ty: &DataType,
-    literal: impl FnOnce(&str) -> EmitResult<String>,
-) -> EmitResult<String> {
-    let limit = limit.trim().trim_matches(['\'', '"']);
-    let text = limit.replace('_', "");
-    if !ty.is_numeric() || translate::is_float(ty) {
-        return literal(&text);
-    }
-    // A cast would round the limit.
-    let is_plain =
-        text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
-    is_plain
-        .then_some(text)
-        .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
-}
 
 /// A construct that the generated script omits. A gap with an error code means that the
 /// whole scenario was rejected.
@@ -227,88 +163,4 @@ fn lower_in_dependency_order(
     }
 
     (scenarios, gaps)
-}
-
-/// The environment variable with the key for masks.
-fn key_variable(pipeline: &Pipeline) -> EmitResult<String> {
-    let reference = pipeline
-        .mask_key
-        .as_deref()
-        .ok_or(Unsupported::new("a keyed mask without a `mask_key`"))?;
-    let words = reference
-        .trim_start_matches("secret://")
-        .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
-    Ok(format!("RUNI_KEY_{}", words.to_ascii_uppercase()))
-}
-
-fn title(pipeline: &Pipeline) -> String {
-    let during = pipeline
-        .during
-        .as_ref()
-        .map(|interval| format!(", for {interval}"))
-        .unwrap_or_default();
-    format!(
-        "Scenario: {}{during} ({}:{})",
-        pipeline.scenario, pipeline.origin.path, pipeline.origin.line
-    )
-}
-
-/// A step that only checks conditions.
-fn conditions(then: Vec<RowCondition>, on_fail: OnFail, bindings: &SqlBindings) -> RowsNode {
-    RowsNode {
-        input: NodeId(0),
-        uses: None,
-        bindings: bindings.clone(),
-        when: Vec::new(),
-        actions: Vec::new(),
-        then,
-        on_fail,
-    }
-}
-
-/// A schema in which each column can be null.
-fn nullable_schema<'a>(columns: impl Iterator<Item = (&'a str, &'a DataType)>) -> Schema {
-    Schema {
-        columns: columns
-            .map(|(name, ty)| Column {
-                name: name.to_owned(),
-                ty: ty.clone(),
-                nullable: true,
-            })
-            .collect(),
-    }
-}
-
-/// Candidates for a unique name: `name`, `name_2`, `name_3`, …
-fn numbered(name: &str) -> impl Iterator<Item = String> {
-    std::iter::once(name.to_owned()).chain((2..).map(move |number| format!("{name}_{number}")))
-}
-
-fn retraction_node(pipeline: &Pipeline, input: &RetractionInput) -> EmitResult<NodeId> {
-    let node = pipeline.nodes.iter().find(|node| node.name == input.node);
-    node.map(|node| node.id)
-        .ok_or_else(|| Unsupported::new(format!("the missing step `{}`", input.node)))
-}
-
-/// The name of the scenario's interval, if `sink` appends it. Emitted code records it, and fails
-/// instead of appending it twice. A quarantine is exempt, so that it blocks no other output.
-fn appended_interval(pipeline: &Pipeline, sink: &SinkNode) -> Option<String> {
-    let interval = pipeline.during.as_ref()?;
-    (sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid)
-        .then(|| format!("{}/{interval}", pipeline.slug))
-}
-
-/// What emitted code leaves out of a sink with `mode=append`.
-fn append_omission(pipeline: &Pipeline, sink: &SinkNode) -> &'static str {
-    if appended_interval(pipeline, sink).is_some() {
-        "reruns of `mode=append`: if it runs twice for the same interval, it fails"
-    } else {
-        "the idempotency of `mode=append`: if it runs twice, it adds the rows twice"
-    }
-}
-
-/// Whether the retractions of a sink leave tombstones. Those of an upsert do not if each run reads
-/// its sources as a whole, because it then has the current version of each row.
-fn remembers_retractions(pipeline: &Pipeline, sink: &SinkNode) -> bool {
-    matches!(sink.mode, WriteMode::History { .. }) || pipeline.interval.is_some()
 }

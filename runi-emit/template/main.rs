@@ -3,7 +3,10 @@
 mod workspace;
 
 use clap::Parser;
-use runi_embed::{Error, Interval, Project, RunOutcome, RunRequest, RunnerEvent};
+use runi_embed::{
+    Error, Exit, Interval, Project, RecoveredCommits, Resolution, RunCommand, RunOutcome,
+    RunRequest, RunnerEvent, describe_notice,
+};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -38,8 +41,21 @@ struct Args {
     /// Continue after a failure, skipping only downstream scenarios
     #[arg(long)]
     keep_going: bool,
+    /// Delete the stored rows and checkpoints, and load everything again
+    #[arg(long, requires = "yes", conflicts_with_all = ["force", "adopt"])]
+    full_refresh: bool,
+    /// Confirm --full-refresh
+    #[arg(long, requires = "full_refresh")]
+    yes: bool,
+    /// Keep the stored rows, and accept them as matching the scenario
+    #[arg(long)]
+    adopt: bool,
+    /// Continue despite lost records; with --start, load an interval without input as empty
+    #[arg(long)]
+    accept_gaps: bool,
     /// Run streams until interrupted
     #[arg(long, conflicts_with_all = ["start", "force", "keep_going"])]
+    #[arg(conflicts_with_all = ["full_refresh", "adopt", "accept_gaps"])]
     follow: bool,
 }
 
@@ -56,17 +72,25 @@ fn main() -> ExitCode {
 }
 
 fn run(args: Args) -> Result<(), Error> {
+    let command = RunCommand {
+        program: std::env::args().next().unwrap_or_default(),
+        environment: Some(args.env.clone()),
+        variables: args.variables.clone(),
+    };
+
     let mut project = Project::from_files(workspace::FILES, args.directory)?.environment(args.env);
     for (name, value) in args.variables {
         project = project.variable(name, value);
     }
-    let job = project.compile(&args.scenarios)?;
+    let job = project
+        .compile(&args.scenarios)?
+        .on_recovery(report_recovery);
 
     // The first signal stops the run cleanly. After a second one, the next run recovers.
     let interrupt = job.interrupt_flag();
     let _ = ctrlc::set_handler(move || {
         if interrupt.swap(true, Ordering::Relaxed) {
-            std::process::exit(130);
+            std::process::exit(Exit::Interrupted as i32);
         }
     });
 
@@ -79,11 +103,21 @@ fn run(args: Args) -> Result<(), Error> {
         end: args.end,
         force: args.force,
         keep_going: args.keep_going,
+        resolution: match (args.full_refresh, args.adopt) {
+            (true, _) => Resolution::FullRefresh,
+            (false, true) => Resolution::Adopt,
+            (false, false) => Resolution::Strict,
+        },
+        accept_gaps: args.accept_gaps,
     };
-    job.run(&request, |event| {
-        if let RunnerEvent::Finished { outcome, .. } = event {
-            report(outcome);
+    job.run(&request, |event| match event {
+        RunnerEvent::Finished { outcome, .. } => report(outcome),
+        RunnerEvent::Notice { pipeline, notice } => {
+            for message in describe_notice(pipeline, notice, &command) {
+                eprintln!("{message}");
+            }
         }
+        _ => {}
     })?;
     Ok(())
 }
@@ -95,11 +129,25 @@ fn report(outcome: &RunOutcome) {
         let _ = writeln!(std::io::stdout(), "{json}");
     }
 
+    for notice in &outcome.record.notices {
+        eprintln!("note: {slug}: {notice}");
+    }
     for error in outcome.error.iter().chain(&outcome.log_error) {
         eprintln!("error[{}]: {slug}: {error}", error.code());
     }
     for check in outcome.record.failed_checks() {
         eprintln!("error: {slug}: {} ({})", check.title, check.observed);
+    }
+}
+
+fn report_recovery(recovered: &RecoveredCommits) {
+    for commit in &recovered.unfinished {
+        eprintln!("warning: a commit is unfinished: {}", commit.message);
+    }
+    for (slug, output) in &recovered.conflicts {
+        if let Some(message) = output.reason.message() {
+            eprintln!("error: {slug}: `{}` {message}", output.path);
+        }
     }
 }
 

@@ -14,16 +14,19 @@ use uuid::Uuid;
 pub fn with_uuid_strings(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
     let rows: ArrayRef = Arc::new(StructArray::from(batch));
     let field = Field::new("", rows.data_type().clone(), false);
-    let (_, rows) = convert(&field, rows)?;
+    let (_, rows) = uuid_strings(&field, rows)?;
     Ok(rows.as_struct().into())
 }
 
 /// The field and the values after the conversion. Only a JSON field keeps its annotations.
-fn convert(field: &Field, values: ArrayRef) -> Result<(FieldRef, ArrayRef), ArrowError> {
+pub(crate) fn uuid_strings(
+    field: &Field,
+    values: ArrayRef,
+) -> Result<(FieldRef, ArrayRef), ArrowError> {
     let logical_type = field.metadata().get("logicalType").map(String::as_str);
     let is_uuid = logical_type == Some("uuid") || field.extension_type_name() == Some("arrow.uuid");
 
-    let values = match values.data_type().clone() {
+    let values: ArrayRef = match values.data_type().clone() {
         DataType::FixedSizeBinary(16) if is_uuid => {
             let text = |bytes: &[u8]| Some(Uuid::from_slice(bytes).ok()?.to_string());
             let uuids = values.as_fixed_size_binary().iter();
@@ -33,16 +36,7 @@ fn convert(field: &Field, values: ArrayRef) -> Result<(FieldRef, ArrayRef), Arro
                     .collect::<StringArray>(),
             )
         }
-        DataType::Struct(fields) => with_children(&values, &fields, |fields| {
-            Some(DataType::Struct(fields.into()))
-        })?,
-        DataType::List(item) => {
-            with_children(&values, &[item], |mut item| item.pop().map(DataType::List))?
-        }
-        DataType::Map(entries, sorted) => with_children(&values, &[entries], |mut entries| {
-            Some(DataType::Map(entries.pop()?, sorted))
-        })?,
-        _ => values,
+        _ => with_converted_children(values, uuid_strings)?,
     };
 
     let mut converted = field.clone().with_data_type(values.data_type().clone());
@@ -52,9 +46,34 @@ fn convert(field: &Field, values: ArrayRef) -> Result<(FieldRef, ArrayRef), Arro
     Ok((Arc::new(converted), values))
 }
 
+/// Returns the new field and the new values of a column.
+type Conversion = fn(&Field, ArrayRef) -> Result<(FieldRef, ArrayRef), ArrowError>;
+
+/// Converts the children of a struct, a list or a map. Other values stay as they are.
+pub(crate) fn with_converted_children(
+    values: ArrayRef,
+    convert: Conversion,
+) -> Result<ArrayRef, ArrowError> {
+    match values.data_type().clone() {
+        DataType::Struct(fields) => with_children(&values, &fields, convert, |fields| {
+            Some(DataType::Struct(fields.into()))
+        }),
+        DataType::List(item) => with_children(&values, &[item], convert, |mut item| {
+            item.pop().map(DataType::List)
+        }),
+        DataType::Map(entries, sorted) => {
+            with_children(&values, &[entries], convert, |mut entries| {
+                Some(DataType::Map(entries.pop()?, sorted))
+            })
+        }
+        _ => Ok(values),
+    }
+}
+
 fn with_children(
     values: &ArrayRef,
     fields: &[FieldRef],
+    convert: Conversion,
     parent_type: impl FnOnce(Vec<FieldRef>) -> Option<DataType>,
 ) -> Result<ArrayRef, ArrowError> {
     let data = values.to_data();

@@ -125,12 +125,6 @@ impl ClientBuilder {
         Self::REMOTE.async_config()
     }
 
-    /// Trusts these CAs instead of [`root_certificates`].
-    pub fn trust_only(mut self, roots: Vec<CertificateDer<'static>>) -> Self {
-        self.roots = Some(roots);
-        self
-    }
-
     /// Limits a whole request, from the DNS lookup to the last byte of the response.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);

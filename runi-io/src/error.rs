@@ -134,8 +134,8 @@ pub enum StorageError {
 
     /// The commit of an earlier run cannot be completed.
     #[error(
-        "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or \
-         delete `{}` to keep the outputs as they are now",
+        "an earlier run has not published {} yet: {}: {}; solve this problem and run again; \
+         keep `{}`, because its unpublished rows can be lost without it",
         quoted(&.0.missing), .0.code, .0.message, .0.journal.display()
     )]
     Unfinished(UnfinishedCommit),

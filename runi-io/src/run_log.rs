@@ -508,6 +508,7 @@ mod tests {
             feature: "f".to_owned(),
             scenario: "s".to_owned(),
             slug: "s".to_owned(),
+            part_of: None,
             environment: "dev".to_owned(),
             interval: None,
             status: RunStatus::Succeeded,

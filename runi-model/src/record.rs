@@ -121,6 +121,9 @@ pub struct RunRecord {
     pub feature: String,
     pub scenario: String,
     pub slug: String,
+    /// See [`Pipeline::part_of`](crate::ir::Pipeline::part_of).
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub part_of: Option<String>,
     pub environment: String,
     /// The hour, day or month that it processed, such as `2026-01-05`.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -1,4 +1,6 @@
-//! Human-readable formatting of counts, sizes and durations.
+//! Human-readable formatting of counts, sizes, durations, intervals and commands.
+
+use crate::interval::Interval;
 
 /// Formats a count with its noun: `1 error`, `2 errors`, `1,024 files`.
 #[must_use]
@@ -17,6 +19,26 @@ pub fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String
         .map(|name| format!("`{name}`"))
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+/// `FIRST to LAST`, or a single interval.
+#[must_use]
+pub fn interval_range(first: Interval, last: Interval) -> String {
+    if first == last {
+        first.to_string()
+    } else {
+        format!("{first} to {last}")
+    }
+}
+
+/// Quotes an argument for a POSIX shell, if it needs that.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_+=:,./@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Formats a number with thousands separators: `1,234,567`.

@@ -401,6 +401,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
         previous: false,
         has_inferred_contract: false,
         disables_pushdown: false,
+        is_materialized_step: false,
         is_confined_to_interval: false,
         time_columns: Vec::new(),
         lookahead: Lookahead::None,

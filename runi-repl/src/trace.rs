@@ -4,6 +4,7 @@
 
 use crate::catalog::{CatalogTable, ReplCatalog};
 use crate::error::ReplError;
+use crate::join_keys::equal_source_columns;
 use crate::rows::PreviewRows;
 use crate::session::{ReplOutput, ReplSession};
 use runi_model::diagnostics::nearest;
@@ -16,7 +17,8 @@ use std::sync::atomic::AtomicBool;
 /// Pairs of a column and the text of its value.
 type RowKey = Vec<(String, String)>;
 
-/// The rows of one dataset that have the key.
+/// The rows of one dataset that have the key. Upstream rows may not have contributed to the rows
+/// where the trace starts, because a filter or a later load can come between them.
 #[derive(Debug)]
 pub struct TracedRows {
     /// The distance from the dataset where the trace starts.
@@ -34,6 +36,17 @@ pub struct TracedRows {
     /// The locations of the upstream datasets in which the key cannot be followed, because it is
     /// computed or comes from elsewhere.
     pub untraced: Vec<String>,
+    /// The location of the scenario's quarantine, if it has one.
+    pub quarantine: Option<String>,
+}
+
+/// Why [`trace_rows`] cannot start.
+#[derive(Debug)]
+pub enum TraceError {
+    /// The dataset or a column of the key is unknown or ambiguous.
+    Name(ReplError),
+    /// The dataset cannot be searched for the key.
+    Lookup(ReplError),
 }
 
 /// The result of [`trace_rows`].
@@ -54,8 +67,8 @@ struct TracedSink<'c> {
 }
 
 /// Finds the rows with `key` in `dataset`, which is a location or the name of a sink or a scenario.
-/// Then it follows the key upstream as long as its columns are copied unchanged, depth first. Each
-/// dataset yields at most `limit` rows.
+/// Then it follows the key upstream as long as its columns are copied unchanged or joined by
+/// equality, depth first. Each dataset yields at most `limit` rows.
 ///
 /// # Errors
 /// If the dataset or a column of the key is unknown, or that dataset cannot be read.
@@ -64,11 +77,11 @@ pub fn trace_rows(
     dataset: &str,
     key: &[(String, String)],
     limit: usize,
-) -> Result<RowTrace, ReplError> {
+) -> Result<RowTrace, TraceError> {
     let session = ReplSession::new(catalog, limit, false);
     let sinks = sinks(&session.chain.catalog);
-    let start = find(&sinks, dataset)?;
-    check_columns(start.sink, key)?;
+    let start = find(&sinks, dataset).map_err(TraceError::Name)?;
+    check_columns(start.sink, key).map_err(TraceError::Name)?;
     let key_columns = key.len();
     let mut pending = vec![(start, key.to_vec(), 0)];
 
@@ -85,10 +98,10 @@ pub fn trace_rows(
                     .push((at.sink.location.path.clone(), error));
                 continue;
             }
-            rows => rows?,
+            rows => rows.map_err(TraceError::Lookup)?,
         };
         if depth == 0 && rows.table.rows.is_empty() {
-            check_clear_values(at.sink, &key)?;
+            check_clear_values(at.sink, &key).map_err(TraceError::Lookup)?;
         }
 
         let mut untraced = Vec::new();
@@ -100,6 +113,8 @@ pub fn trace_rows(
             }
         }
 
+        let mut written = at.pipeline.sinks.iter();
+        let quarantine = written.find(|sink| sink.route == RowRoute::Invalid);
         trace.steps.push(TracedRows {
             depth,
             location: at.sink.location.path.clone(),
@@ -108,6 +123,7 @@ pub fn trace_rows(
             key: key.into_iter().map(|(column, _)| column).collect(),
             rows,
             untraced,
+            quarantine: quarantine.map(|sink| sink.location.path.clone()),
         });
     }
     Ok(trace)
@@ -250,8 +266,8 @@ fn upstream_of<'c>(
     })
 }
 
-/// The columns of `key` that are unmasked copies of columns of the source `view`, under their names
-/// there. `None` if there are none.
+/// The columns of `key` that are unmasked copies of columns of the source `view`, or are joined
+/// with them, under their names there. `None` if there are none.
 fn key_in_source(at: TracedSink<'_>, view: &str, key: &RowKey) -> Option<RowKey> {
     let lineage = at
         .pipeline
@@ -264,9 +280,13 @@ fn key_in_source(at: TracedSink<'_>, view: &str, key: &RowKey) -> Option<RowKey>
             .iter()
             .find(|it| it.column == *name && it.mask.is_none())?;
         let mut origins = column.from.iter();
-        let (from, _) =
-            origins.find(|(from, how)| from.view == view && *how == Influence::Identity)?;
-        Some((from.column.clone(), value.clone()))
+        let copied = origins.find(|(from, how)| from.view == view && *how == Influence::Identity);
+
+        let from = copied.map(|(from, _)| from.clone()).or_else(|| {
+            let equal = equal_source_columns(at.pipeline, at.sink.input, name);
+            equal.into_iter().find(|from| from.view == view)
+        })?;
+        Some((from.column, value.clone()))
     };
 
     Some(key.iter().filter_map(origin).collect::<RowKey>()).filter(|key| !key.is_empty())

@@ -71,7 +71,7 @@ pub use key_store::{
 pub use keys::{PublicKey, SigningKey};
 pub use layout::OciLayout;
 pub use oci::{Descriptor, Digest, InvalidDigest};
-pub use outputs::{OutputContent, SignedOutput, sign_outputs, verify_output};
+pub use outputs::{OutputContent, SignedOutput, is_signed_location, sign_outputs, verify_output};
 pub use plans::{CompiledArtifact, check_plans};
 pub use reference::{ArtifactLocation, ArtifactReference, InvalidReference, VersionSelector};
 pub use rollback::{LastVersionError, check_rollback, record_last_version};

@@ -47,16 +47,16 @@ impl OutputContent {
         let sha256 = Digest::of(&json(&self.manifest)?).hex().to_owned();
         Ok(BTreeMap::from([("sha256".to_owned(), sha256)]))
     }
+}
 
-    /// Whether it is stored where a run in `root` has written the output `name`.
-    fn is_at(&self, root: &Path, name: &str) -> bool {
-        if scheme(&self.name).is_some() {
-            return self.name.trim_end_matches('/') == name.trim_end_matches('/');
-        }
-
-        let resolve = |name: &str| root.join(name).canonicalize().ok();
-        resolve(&self.name).is_some_and(|path| resolve(name) == Some(path))
+/// Whether `location` is where a run in `root` has written the output `name`.
+fn is_at(location: &str, root: &Path, name: &str) -> bool {
+    if scheme(location).is_some() {
+        return location.trim_end_matches('/') == name.trim_end_matches('/');
     }
+
+    let resolve = |name: &str| root.join(name).canonicalize().ok();
+    resolve(location).is_some_and(|path| resolve(name) == Some(path))
 }
 
 /// Signs the `outputs` of a run, stores the bundle in `.runi`, and returns its path.
@@ -164,7 +164,7 @@ pub fn verify_output(
         let signed_outputs = take_outputs(&mut statement.predicate);
 
         for name in statement.subjects_with(&digests) {
-            if !is_given && !output.is_at(root, &name) {
+            if !is_given && !is_at(&output.name, root, &name) {
                 moved = Some(VerifyError::MovedOutput(name));
                 continue;
             }
@@ -181,7 +181,9 @@ pub fn verify_output(
         // Of equally similar manifests, the last one wins, so that of the newest run comes last.
         closest = signed_outputs
             .into_iter()
-            .filter(|signed| output.is_at(root, &signed.name) || may_be_copy(&signed.manifest))
+            .filter(|signed| {
+                is_at(&output.name, root, &signed.name) || may_be_copy(&signed.manifest)
+            })
             .map(|signed| signed.manifest)
             .chain(closest)
             .max_by_key(|signed| similarity(found, signed));
@@ -192,6 +194,21 @@ pub fn verify_output(
     Ok(Err(
         reason.unwrap_or(VerifyError::UnsignedOutput(found.kind()))
     ))
+}
+
+/// Whether a run in `root` has signed an output at `location` with a trusted key, whatever is stored
+/// there now. Unreadable bundles are skipped.
+#[must_use]
+pub fn is_signed_location(location: &str, root: &Path, trust: &TrustPolicy) -> bool {
+    let signs_location = |statement: &Attestation| {
+        let mut names = statement.subject_names();
+        statement.predicate_type == PREDICATE && names.any(|name| is_at(location, root, name))
+    };
+
+    bundles_of_runs(root)
+        .iter()
+        .filter_map(|path| trusted(&read_bundle(path).ok()?, trust).ok())
+        .any(|(_, statement)| signs_location(&statement))
 }
 
 /// The paths of the bundles in a workspace, newest first.

@@ -81,6 +81,11 @@ impl Attestation {
             .collect()
     }
 
+    /// The names of all subjects.
+    pub(crate) fn subject_names(&self) -> impl Iterator<Item = &str> {
+        self.subject.iter().map(|subject| subject.name.as_str())
+    }
+
     /// Whether this is a statement about the manifest with this digest.
     pub(crate) fn is_about(&self, manifest: &Digest) -> bool {
         self.ty == TYPE

@@ -32,7 +32,7 @@ mod trace;
 mod transport;
 mod work;
 
-pub use live::describe_active_runs;
+pub use live::{describe_active_runs, describe_heartbeat};
 pub use names::{DatasetNamer, EnvironmentOutputs};
 pub use queue::DeliveryStats;
 pub use run::{

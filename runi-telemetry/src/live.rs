@@ -6,6 +6,7 @@ use crate::run::ScenarioLabels;
 use crate::totals::{MAX_PARTS, seconds};
 use runi_model::record::{RunProgress, StageRecord};
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 const ROWS: Metric = Metric(
     "runi_active_read_rows",
@@ -24,6 +25,17 @@ const STAGE_SECONDS: Metric = Metric(
     "runi_active_stage_busy_seconds",
     "How long all workers have computed a stage in active runs.",
 );
+const HEARTBEAT: Metric = Metric(
+    "runi_active_heartbeat_timestamp_seconds",
+    "When an active run last updated its gauges.",
+);
+
+/// Adds the current time to the gauges of an active run. A file keeps them after their process is
+/// killed, and only this time shows that they are no longer live.
+pub fn describe_heartbeat(scenario: &ScenarioLabels, metrics: &mut Metrics) {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    metrics.add(HEARTBEAT, &scenario.labels(), now.as_secs() as f64);
+}
 
 /// Adds the sums over the active `runs` of one scenario. Without runs, it has no such series.
 pub fn describe_active_runs(

@@ -72,7 +72,7 @@ pub(super) fn of_dataset(
             ("scenario", writer.scenario.as_str()),
         ]
     };
-    let has_downstream = !row.dataset.downstream.is_empty();
+    let has_downstream = !row.dataset.blocks.is_empty();
     let downstream =
         html! { @if has_downstream { (checkbox("downstream", "Include downstream", true)) } };
 
@@ -113,7 +113,7 @@ fn local_command(row: DatasetRow<'_>, scenario: &str, range: Option<IntervalRang
         return html! {};
     }
 
-    let downstream = if row.dataset.downstream.is_empty() {
+    let downstream = if row.dataset.blocks.is_empty() {
         ""
     } else {
         "+"

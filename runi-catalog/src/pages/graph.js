@@ -3,6 +3,9 @@
 /** The largest scale, and the least one at which labels are readable, in screen pixels per unit. */
 const MAX_SCALE = 2;
 const READABLE_SCALE = 0.7;
+/** Below this scale, nodes have no labels. */
+const LABELED_SCALE = 0.25;
+const [NODE_WIDTH, NODE_HEIGHT] = [200, 46];
 const MAX_RESULTS = 12;
 /** A pointer that moves less than this many pixels clicks instead of dragging. */
 const CLICK_DISTANCE = 5;
@@ -20,45 +23,80 @@ function reachable(start, next) {
   return found;
 }
 
-/** Reads the nodes, their columns and the edges from the drawing. */
-function readGraph(svg) {
-  const nodes = [...svg.querySelectorAll("a[data-id]")].map((link) => {
-    const { e: x, f: y } = link.parentNode.transform.baseVal.getItem(0).matrix;
-    const detail = link.querySelector(".detail");
-    const name = link.querySelector("title").textContent;
-    return { link, x, y, name, detail, status: detail.textContent, upstream: [], downstream: [] };
-  });
+/** A dataset or a group, and the link that draws it. */
+class GraphNode {
+  upstream = [];
+  downstream = [];
+  isLabeled = false;
+  #columns;
 
-  const edges = [...svg.querySelectorAll("path[data-edge]")].map((path) => {
-    const [from, to] = path.dataset.edge.split(" ").map((at) => nodes[at]);
+  constructor(link, columnNames) {
+    this.link = link;
+    this.columnNames = columnNames;
+    [this.x, this.y] = link.getAttribute("transform").match(/\d+/g).map(Number);
+    this.name = link.firstChild.textContent;
+    this.status = link.lastChild.textContent;
+  }
+
+  get columns() {
+    this.#columns ??= this.columnNames.map((name, index) => ({ node: this, name, index, downstream: [] }));
+    return this.#columns;
+  }
+
+  /** The columns whose names contain all of these lowercase words. */
+  findColumns(words) {
+    const fits = (text) => words.every((word) => text.toLowerCase().includes(word));
+    return fits(this.columnNames.join(" ")) ? this.columns.filter((column) => fits(column.name)) : [];
+  }
+}
+
+/** Reads the nodes and the edges from the drawing. */
+function readGraph(svg) {
+  const names = JSON.parse(svg.dataset.names);
+  const columns = JSON.parse(svg.dataset.columns);
+  const nodes = [...svg.querySelectorAll("a")].map((link, at) => new GraphNode(link, columns[at].map((name) => names[name])));
+
+  const curves = svg.querySelector(".others path").getAttribute("d").split(/(?=M)/);
+  const edges = JSON.parse(svg.dataset.edges).map((ends, at) => {
+    const [from, to] = ends.map((end) => nodes[end]);
     from.downstream.push(to);
     to.upstream.push(from);
-    return { path, from, to };
+    return { curve: curves[at], from, to };
   });
-
-  for (const node of nodes) {
-    const columns = JSON.parse(node.link.dataset.columns ?? "[]");
-    node.columns = columns.map(([name, origins], index) => ({ node, name, index, origins, downstream: [] }));
-  }
-  for (const column of nodes.flatMap((node) => node.columns)) {
-    column.upstream = column.origins.map(([node, index]) => nodes[node].columns[index]);
-    column.upstream.forEach((origin) => origin.downstream.push(column));
-  }
   return { nodes, edges };
+}
+
+/** Adds the lineage of all columns. It is most of the data, so it is only read when a column is traced. */
+function connectColumns(svg, nodes) {
+  const columns = nodes.flatMap((node) => node.columns);
+  JSON.parse(svg.dataset.origins).forEach((origins, at) => {
+    columns[at].upstream = origins.map(([node, index]) => nodes[node].columns[index]);
+    columns[at].upstream.forEach((origin) => origin.downstream.push(columns[at]));
+  });
 }
 
 /** The visible part of the drawing: its center, and its scale. */
 class Viewport {
-  constructor(svg) {
-    this.svg = svg;
+  constructor(svg, nodes) {
+    Object.assign(this, { svg, nodes });
     const { x, y, width, height } = svg.viewBox.baseVal;
     this.whole = { x, y, width, height };
+    this.measure();
     this.fit(this.whole);
-    new ResizeObserver(() => this.draw()).observe(svg);
+
+    new ResizeObserver(() => {
+      this.measure();
+      this.draw();
+    }).observe(svg);
+  }
+
+  /** Remembers the size on the screen, because reading it after a change forces a layout. */
+  measure() {
+    Object.assign(this, { width: this.svg.clientWidth, height: this.svg.clientHeight });
   }
 
   scaleFor({ width, height }) {
-    return Math.min(this.svg.clientWidth / width, this.svg.clientHeight / height, 1);
+    return Math.min(this.width / width, this.height / height, 1);
   }
 
   fit(box) {
@@ -70,10 +108,10 @@ class Viewport {
   reveal(nodes, center) {
     const [xs, ys] = [nodes.map((node) => node.x), nodes.map((node) => node.y)];
     const [x, y] = [Math.min(...xs) - 30, Math.min(...ys) - 30];
-    const box = { x, y, width: Math.max(...xs) - x + 230, height: Math.max(...ys) - y + 76 };
+    const box = { x, y, width: Math.max(...xs) - x + NODE_WIDTH + 30, height: Math.max(...ys) - y + NODE_HEIGHT + 30 };
     if (this.scaleFor(box) >= READABLE_SCALE / 2) return this.fit(box);
 
-    Object.assign(this, { x: center.x + 100, y: center.y + 23, scale: READABLE_SCALE });
+    Object.assign(this, { x: center.x + NODE_WIDTH / 2, y: center.y + NODE_HEIGHT / 2, scale: READABLE_SCALE });
     this.draw();
   }
 
@@ -97,10 +135,17 @@ class Viewport {
   }
 
   draw() {
-    const [width, height] = [this.svg.clientWidth / this.scale, this.svg.clientHeight / this.scale];
-    this.svg.setAttribute("viewBox", `${this.x - width / 2} ${this.y - height / 2} ${width} ${height}`);
-    // Text that is too small to read would take most of the time to paint.
-    this.svg.classList.toggle("distant", this.scale < 0.25);
+    const [width, height] = [this.width / this.scale, this.height / this.scale];
+    const [left, top] = [this.x - width / 2, this.y - height / 2];
+    this.svg.setAttribute("viewBox", `${left} ${top} ${width} ${height}`);
+
+    // Text takes most of the time to lay out and to paint, so only the nodes in view have labels.
+    const isInView = ({ x, y }) => x + NODE_WIDTH > left && x < left + width && y + NODE_HEIGHT > top && y < top + height;
+    for (const node of this.nodes) {
+      const isLabeled = this.scale >= LABELED_SCALE && isInView(node);
+      if (isLabeled !== node.isLabeled) node.link.classList.toggle("labeled", isLabeled);
+      node.isLabeled = isLabeled;
+    }
   }
 }
 
@@ -142,8 +187,9 @@ function addGestures(svg, viewport, signal, onClick) {
 function explore(root, previous) {
   const [svg, tools, panel] = ["svg", ".tools", "#selection"].map((selector) => root.querySelector(selector));
   tools.hidden = panel.hidden = false;
+  const [othersLayer, tracedLayer] = [".others", ".traced"].map((selector) => svg.querySelector(selector));
   const { nodes, edges } = readGraph(svg);
-  const viewport = new Viewport(svg);
+  const viewport = new Viewport(svg, nodes);
 
   const choice = (label, node, column) => {
     const button = element("button", { type: "button", onclick: () => select(node, column, true) }, label);
@@ -152,27 +198,36 @@ function explore(root, previous) {
   const list = (title, items) => (items.length ? [element("h3", {}, `${title} (${items.length})`), element("ul", {}, ...items)] : []);
   const nameOf = (column) => `${column.node.name}: ${column.name}`;
 
+  let highlighted = [];
+
   /** Dims everything except the upstream and the downstream of a node or of one of its columns. */
   function highlight(node, column) {
+    if (column && !column.upstream) connectColumns(svg, nodes);
+
     const start = column ?? node;
     const sides = start ? ["upstream", "downstream"].map((side) => reachable(start, (item) => item[side])) : [];
-    const nodeSides = sides.map((side) => new Set([...side].map((item) => item.node ?? item)));
     const traced = new Set(sides.flatMap((side) => [...side]));
+    const tracedNodes = new Set([...traced].map((item) => item.node ?? item));
 
     const isTraced = ({ from, to }) => column
       ? sides.some((side) => to.columns.some((it) => side.has(it) && it.upstream.some((origin) => origin.node === from && side.has(origin))))
-      : nodeSides.some((side) => side.has(from) && side.has(to));
-    edges.forEach((edge) => edge.path.classList.toggle("traced", isTraced(edge)));
+      : sides.some((side) => side.has(from) && side.has(to));
+    tracedLayer.firstChild.setAttribute("d", edges.filter(isTraced).map((edge) => edge.curve).join(""));
 
-    for (const other of nodes) {
-      other.link.classList.toggle("traced", nodeSides.some((side) => side.has(other)));
+    // Dimming one layer is much cheaper than dimming each of its elements.
+    for (const other of new Set([...highlighted, ...tracedNodes])) {
+      const layer = tracedNodes.has(other) ? tracedLayer : othersLayer;
+      if (other.link.parentNode !== layer) layer.append(other.link);
       other.link.classList.toggle("selected", other === node);
-      const names = other.columns.filter((it) => traced.has(it)).map((it) => it.name).join(", ");
+
+      const names = column ? other.columns.filter((it) => traced.has(it)).map((it) => it.name).join(", ") : "";
       const text = names.length > 24 ? `${names.slice(0, 23)}…` : names || other.status;
-      if (other.detail.textContent !== text) other.detail.textContent = text;
+      if (other.link.lastChild.textContent !== text) other.link.lastChild.textContent = text;
     }
-    svg.classList.toggle("tracing", Boolean(node));
-    return nodeSides.flatMap((side) => [...side]);
+    othersLayer.classList.toggle("dimmed", Boolean(node));
+
+    highlighted = [...tracedNodes];
+    return highlighted;
   }
 
   function select(node, column, reveals) {
@@ -199,8 +254,12 @@ function explore(root, previous) {
     const words = tools.elements.find.value.toLowerCase().split(/\s+/).filter(Boolean);
     if (!words.length) return select();
 
-    const fits = (text) => words.every((word) => text.toLowerCase().includes(word));
-    const found = nodes.flatMap((node) => (fits(node.name) ? [[node.name, node]] : node.columns.filter((it) => fits(nameOf(it))).map((it) => [nameOf(it), node, it])));
+    const found = nodes.flatMap((node) => {
+      const prefix = `${node.name}:`.toLowerCase();
+      const remaining = words.filter((word) => !prefix.includes(word));
+      if (!remaining.length) return [[node.name, node]];
+      return node.findColumns(remaining).map((it) => [nameOf(it), node, it]);
+    });
     panel.replaceChildren(
       element("h2", {}, `${found.length.toLocaleString("en")} found`),
       element("ul", {}, ...found.slice(0, MAX_RESULTS).map((result) => choice(...result))),

@@ -1,15 +1,16 @@
 //! The lineage graph of a whole catalog, of its groups, and of one group. `graph.js` adds panning,
-//! zooming, search and tracing, from the attributes of the nodes and the edges.
+//! zooming, search and tracing, from the attributes of the drawing and its nodes.
 
 use super::lineage::truncate_label;
 use super::parts::legend;
 use super::{MAX_GRAPH_NODES, PageContext, PageName, Refresh};
 use crate::catalog::Catalog;
-use crate::layout::{Edges, NODE_HEIGHT, NODE_WIDTH};
+use crate::layout::{Edges, GraphLayout, NODE_HEIGHT, NODE_WIDTH};
 use crate::status::{DatasetRow, Health, RatedCatalog};
 use maud::{Markup, html};
 use runi_model::text::plural;
-use std::collections::{BTreeMap, BTreeSet};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The group of the datasets that no scenario writes.
 const INPUTS: &str = "(inputs)";
@@ -21,8 +22,13 @@ struct GraphNode {
     detail: String,
     health: Health,
     link: String,
-    /// JSON with the name of each column and its origins, as the positions of a node and a column.
-    columns: Option<String>,
+    columns: Vec<GraphColumn>,
+}
+
+struct GraphColumn {
+    name: String,
+    /// The upstream columns, each as the position of a node and of one of its columns.
+    origins: Vec<(u32, usize)>,
 }
 
 /// The datasets of a catalog that the viewer may see. Quarantines only matter if they are read.
@@ -145,8 +151,11 @@ fn dataset_graph(catalog: &Catalog, rows: &[DatasetRow<'_>]) -> Markup {
     let node = |row: &DatasetRow<'_>| {
         let columns = row.dataset.columns.iter().map(|column| {
             let origins = column.upstream.iter();
-            let origins = origins.filter_map(|(dataset, at)| Some((positions.get(dataset)?, at)));
-            (&column.name, origins.collect::<Vec<_>>())
+            let origins = origins.filter_map(|(dataset, at)| Some((*positions.get(dataset)?, *at)));
+            GraphColumn {
+                name: column.name.clone(),
+                origins: origins.collect(),
+            }
         });
         GraphNode {
             id: row.dataset.id.clone(),
@@ -154,7 +163,7 @@ fn dataset_graph(catalog: &Catalog, rows: &[DatasetRow<'_>]) -> Markup {
             detail: row.status.health.names().1.to_owned(),
             health: row.status.health,
             link: PageName::Dataset(&row.dataset.id).file(),
-            columns: serde_json::to_string(&columns.collect::<Vec<_>>()).ok(),
+            columns: columns.collect(),
         }
     };
     drawing(catalog, &rows.iter().map(node).collect::<Vec<_>>(), &edges)
@@ -190,7 +199,7 @@ pub(super) fn groups(
             detail: plural(rows.len() as u64, "dataset"),
             health: rows.iter().map(|row| row.status.health).min()?,
             link: PageName::Graph(&id).file(),
-            columns: None,
+            columns: Vec::new(),
             id,
         });
     }
@@ -236,25 +245,59 @@ fn page(
     Some(site.page(PageName::Graph(""), title, Refresh::Slow, &content))
 }
 
+/// The path data of an edge. It has one `M` command, at which `graph.js` splits the edges.
+fn curve(layout: &GraphLayout, (from, to): (u32, u32)) -> Option<String> {
+    let from = layout.corners.get(from as usize)?;
+    let to = layout.corners.get(to as usize)?;
+    let (x1, y1) = (from.0 + NODE_WIDTH, from.1 + NODE_HEIGHT / 2);
+    let (x2, y2) = (to.0, to.1 + NODE_HEIGHT / 2);
+
+    Some(format!(
+        "M{x1} {y1}C{} {y1} {} {y2} {x2} {y2}m-7 -4l7 4l-7 4",
+        x1 + 50,
+        i64::from(x2) - 50
+    ))
+}
+
+/// The distinct column names, and for each node the positions of its columns among them.
+fn column_names(nodes: &[GraphNode]) -> (Vec<&str>, Vec<Vec<usize>>) {
+    let mut names = Vec::new();
+    let mut positions = HashMap::new();
+    let mut by_node = Vec::new();
+
+    for node in nodes {
+        let mut columns = Vec::new();
+        for column in &node.columns {
+            let name = column.name.as_str();
+            columns.push(*positions.entry(name).or_insert_with(|| {
+                names.push(name);
+                names.len() - 1
+            }));
+        }
+        by_node.push(columns);
+    }
+    (names, by_node)
+}
+
+fn json(value: &impl Serialize) -> String {
+    // Lists of numbers and strings cannot fail to serialize.
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// A browser's work grows with the number of elements, so all edges share one path.
 fn drawing(catalog: &Catalog, nodes: &[GraphNode], edges: &Edges) -> Markup {
     let layout = catalog.layouts.get(nodes.len(), edges);
-    let path = |(from, to): (u32, u32)| {
-        let (from, to) = (
-            layout.corners.get(from as usize)?,
-            layout.corners.get(to as usize)?,
-        );
-        let (x1, y1, x2, y2) = (
-            from.0 + NODE_WIDTH,
-            from.1 + NODE_HEIGHT / 2,
-            to.0,
-            to.1 + NODE_HEIGHT / 2,
-        );
-        Some(format!(
-            "M{x1} {y1}C{} {y1} {} {y2} {x2} {y2}m-7 -4l7 4l-7 4",
-            x1 + 50,
-            i64::from(x2) - 50
-        ))
-    };
+    let curves: String = edges
+        .iter()
+        .filter_map(|edge| curve(&layout, *edge))
+        .collect();
+
+    let (names, columns) = column_names(nodes);
+    let origins: Vec<&[(u32, usize)]> = nodes
+        .iter()
+        .flat_map(|node| &node.columns)
+        .map(|column| column.origins.as_slice())
+        .collect();
     let used: BTreeSet<Health> = nodes.iter().map(|node| node.health).collect();
 
     // The search and the panel give keyboards and screen readers the same information.
@@ -267,11 +310,13 @@ fn drawing(catalog: &Catalog, nodes: &[GraphNode], edges: &Edges) -> Markup {
             button type="button" data-zoom="fit" { "Fit" }
         }
         div.canvas {
-            svg.lineage aria-hidden="true" viewBox={ "-20 -20 " (layout.width) " " (layout.height + 30) } {
-                @for edge in edges { path d=[path(*edge)] data-edge={ (edge.0) " " (edge.1) } {} }
-                @for (node, (x, y)) in nodes.iter().zip(&layout.corners) {
-                    g transform={ "translate(" (x) " " (y) ")" } {
-                        a.(node.health.as_str()) href=(node.link) tabindex="-1" data-id=(node.id) data-columns=[&node.columns] {
+            svg.lineage aria-hidden="true" viewBox={ "-20 -20 " (layout.width) " " (layout.height + 30) }
+                data-edges=(json(edges)) data-names=(json(&names)) data-columns=(json(&columns)) data-origins=(json(&origins))
+            {
+                g.others {
+                    path d=(curves) {}
+                    @for (node, (x, y)) in nodes.iter().zip(&layout.corners) {
+                        a.(node.health.as_str()) href=(node.link) tabindex="-1" data-id=(node.id) transform={ "translate(" (x) " " (y) ")" } {
                             title { (node.name) }
                             rect width=(NODE_WIDTH) height=(NODE_HEIGHT) rx="6" {}
                             text x="10" y="19" { (truncate_label(&node.name)) }
@@ -279,6 +324,7 @@ fn drawing(catalog: &Catalog, nodes: &[GraphNode], edges: &Edges) -> Markup {
                         }
                     }
                 }
+                g.traced { path {} }
             }
             section #selection aria-label="Selection" aria-live="polite" hidden {}
         }

@@ -1,7 +1,7 @@
 //! `runi apply`: deploys the workspace to the cluster.
 
 use super::plan;
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::{ClusterSession, idempotent};
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
@@ -9,6 +9,7 @@ use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use prost::Message;
+use runi_api::json;
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
 use runi_api::v1::{ApplyRequest, ListScenariosRequest, Plan, Run, Scenario};
@@ -115,7 +116,8 @@ fn execute(
     if plan.actions.is_empty() {
         warn_about_failed_runs(cluster, plan, shell)?;
     }
-    report_started(cluster, &applied.runs, options.wait, shell).map(Some)
+    let format = DataFormat::Human;
+    report_started(cluster, &applied.runs, options.wait, format, shell).map(Some)
 }
 
 fn require_confirmation(plan: &Plan, options: &ApplyOptions) -> Result<(), CommandError> {
@@ -190,6 +192,7 @@ pub(super) fn report_started(
     cluster: &ClusterSession,
     runs: &[Run],
     wait: bool,
+    format: DataFormat,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     shell.status(
@@ -198,13 +201,19 @@ pub(super) fn report_started(
         &plural(runs.len() as u64, "run"),
     );
     if !wait {
-        if !runs.is_empty() {
+        if format == DataFormat::Json {
+            shell.print_json(&json::list(runs))?;
+        } else if !runs.is_empty() {
             shell.help("`runi runs ps` shows their status");
         }
         return Ok(Exit::Ok);
     }
 
     let ended = cluster.wait(runs, |run| print_state(run, shell))?;
+    if format == DataFormat::Json {
+        shell.print_json(&json::list(&ended))?;
+    }
+
     Ok(
         if ended
             .iter()

@@ -134,10 +134,8 @@ fn named_files(paths: &[PathBuf], start: &Path) -> Result<Vec<PathBuf>, CommandE
         } else if path.is_file() {
             files.push(path);
         } else {
-            return Err(CommandError::usage(format!(
-                "`{}` does not exist",
-                path.display()
-            )));
+            let error = CommandError::usage(format!("`{}` does not exist", path.display()));
+            return Err(error.suggest_path(&path, "omit the paths to format the whole workspace"));
         }
     }
     files.sort();

@@ -2,23 +2,27 @@
 
 use super::job::{self, JobAccess, JobContext, RemoteJobArgs};
 use super::run::print_outcome;
+use super::runs::trigger::target;
 use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, StatusTone};
-use crate::workspace;
 use clap::Args;
 use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
-use runi_api::v1::{self as api, StartJobRequest};
+use runi_api::v1::{self as api, ListScenariosRequest, StartJobRequest};
 use runi_engine::replay::{
     CorrectionError, CorrectionErrorKind, PendingRecord, QuarantineReplay, ReplayOutcome,
 };
+use runi_engine::run::RunOptions;
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use runi_model::slice_report::JobReport;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -57,6 +61,12 @@ const MAX_LISTED: usize = 20;
 /// The maximum size of the records that a cluster lists or exports at once, in bytes. Leaves room
 /// for JSON escaping and corrections.
 const MAX_PAGE_BYTES: usize = MAX_JOB / 3;
+
+/// The JSON document that lists pending records.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Listing {
+    waiting: Vec<Value>,
+}
 
 pub(super) fn exec(
     args: &ReplayArgs,
@@ -97,22 +107,74 @@ pub(super) fn exec(
         );
     }
 
+    if action == Action::List {
+        return list_in_cluster(&request, args, global, shell);
+    }
     if action == Action::Export && path.exists() {
         return Err(already_exists(&path));
     }
-    let request = StartJobRequest {
-        replay: Some(request),
-        json: args.format == DataFormat::Json,
-        ..StartJobRequest::default()
-    };
 
-    let output = job::start(request, &args.remote, global, shell)?;
+    let output = job::start(job_request(request, args), &args.remote, global, shell)?;
     if action == Action::Export
         && let Some(lines) = &output.exported
     {
         export(lines, &path)?;
     }
     Ok(job::print(&output, shell))
+}
+
+fn job_request(replay: api::Replay, args: &ReplayArgs) -> StartJobRequest {
+    StartJobRequest {
+        replay: Some(replay),
+        json: args.format == DataFormat::Json,
+        ..StartJobRequest::default()
+    }
+}
+
+/// Lists the pending records with one job for each part of the scenario, because a slice can reach
+/// the state of only one.
+fn list_in_cluster(
+    request: &api::Replay,
+    args: &ReplayArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.remote.workspace.as_ref(), global)?;
+    let query = ListScenariosRequest { workspace };
+    let deployed = ClusterSession::connect()?
+        .call(async |client| client.list_scenarios(query.clone()).await)?
+        .scenarios;
+    let mut parts: Vec<String> = deployed
+        .into_iter()
+        .filter(|it| it.environment == environment && it.part_of == request.scenario)
+        .map(|it| it.name)
+        .collect();
+    if parts.is_empty() {
+        parts.push(request.scenario.clone());
+    }
+
+    let mut listing = Listing::default();
+    for scenario in parts {
+        let replay = api::Replay {
+            scenario,
+            ..request.clone()
+        };
+        let mut output = job::start(job_request(replay, args), &args.remote, global, shell)?;
+        if args.format == DataFormat::Json && Exit::from_code(output.exit_code) == Exit::Ok {
+            let of_part: Listing = serde_json::from_str(&std::mem::take(&mut output.stdout))?;
+            listing.waiting.extend(of_part.waiting);
+        }
+
+        let exit = job::print(&output, shell);
+        if exit != Exit::Ok {
+            return Ok(exit);
+        }
+    }
+
+    if args.format == DataFormat::Json {
+        shell.print_json(&listing)?;
+    }
+    Ok(Exit::Ok)
 }
 
 /// Runs the replay in this process, which may be a slice. Fills `job_report` for the audit log, and
@@ -123,10 +185,10 @@ pub(super) fn run_job(
     job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
     let action = request.action();
-    let (workspace, mut pipelines) = context.select(std::slice::from_ref(&request.scenario))?;
-    workspace::keep_only(&mut pipelines, &request.scenario);
-    let [pipeline] = pipelines.as_slice() else {
-        let selected = plural(pipelines.len() as u64, "scenario");
+    let (workspace, parts) = context.select(std::slice::from_ref(&request.scenario))?;
+    let scenarios: BTreeSet<&str> = parts.iter().map(Pipeline::written_slug).collect();
+    let Some(pipeline) = parts.last().filter(|_| scenarios.len() == 1) else {
+        let selected = plural(scenarios.len() as u64, "scenario");
         return Err(
             CommandError::usage(format!("`{}` selects {selected}", request.scenario))
                 .hint("name one scenario"),
@@ -149,37 +211,34 @@ pub(super) fn run_job(
         Action::Corrected | Action::Unchanged => JobAccess::Write,
         Action::List | Action::Export => JobAccess::Read,
     };
-    let options = context.run_options(&workspace, &pipelines, access)?;
-    let replay = QuarantineReplay::open(pipeline, &options)?;
-
-    let slug = &pipeline.slug;
+    let options = context.run_options(&workspace, &parts, access)?;
     let cluster_flags = context.job.map(|_| job::deployment_flags(&workspace));
-    let command = cluster_flags.as_ref().map_or_else(
-        || format!("runi replay {slug}"),
-        |cluster_flags| format!("runi replay {slug} --cluster {cluster_flags}"),
-    );
-    let error = replay
-        .unsupported_reason()
-        .map(|why| not_replayable(pipeline, &why, cluster_flags.as_deref()));
-    job_report.outcome = format!(
-        "found {} in the quarantine",
-        plural(replay.pending.len() as u64, "record")
-    );
+    let cluster_flags = cluster_flags.as_deref();
+    if action == Action::List {
+        return list_pending(&parts, &options, cluster_flags, context, job_report);
+    }
 
-    let cells = match (action, error) {
-        (Action::List, error) => return list_pending(&replay, &command, error, context),
-        (_, Some(error)) => return Err(error),
-        (Action::Export, None) => {
-            return export_pending(&replay, &request.file, &command, context, job_report);
-        }
-        (Action::Corrected, None) => replay
+    // No part of a split scenario can replay records, so the last one reports this for all.
+    let replay = QuarantineReplay::open(pipeline, &options)?;
+    job_report.outcome = found_outcome(replay.pending.len());
+    if let Some(why) = replay.unsupported_reason() {
+        return Err(not_replayable(pipeline, &why, cluster_flags));
+    }
+
+    if action == Action::Export {
+        let command = replay_command(pipeline, cluster_flags);
+        return export_pending(&replay, &request.file, &command, context, job_report);
+    }
+    let cells = if action == Action::Corrected {
+        replay
             .parse_corrections(&request.records)
-            .map_err(|error| correction_error(&request.file, error))?,
-        (Action::Unchanged, None) => replay
+            .map_err(|error| correction_error(&request.file, error))?
+    } else {
+        replay
             .pending
             .iter()
             .map(|record| (record.id.clone(), record.record.clone()))
-            .collect(),
+            .collect()
     };
 
     let before = cells.len()
@@ -193,28 +252,68 @@ pub(super) fn run_job(
     report(&replayed, before, context.format, context.shell)
 }
 
-/// Lists the pending records. The hint suggests `command`, unless the scenario is `unsupported`.
+/// Lists the pending records of the parts of a scenario.
 fn list_pending(
-    replay: &QuarantineReplay<'_>,
-    command: &str,
-    unsupported: Option<CommandError>,
+    parts: &[Pipeline],
+    options: &RunOptions,
+    cluster_flags: Option<&str>,
     context: &JobContext<'_>,
+    job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
     let shell = context.shell;
-    list(&visible_records(replay, context)?, context.format, shell)?;
+    let (mut listing, mut total) = (Listing::default(), 0);
 
-    let count = plural(replay.pending.len() as u64, "record");
-    shell.status(
-        StatusTone::Note,
-        "Found",
-        &format!("{count} in the quarantine"),
-    );
-    if !replay.pending.is_empty() {
-        let export =
-            format!("`{command} --export corrected.jsonl` writes them to a file that you can edit");
-        shell.help(&unsupported.map_or(export, |error| error.hints.join("; ")));
+    for part in parts {
+        let replay = QuarantineReplay::open(part, options)?;
+        let records = visible_records(&replay, context)?;
+        match context.format {
+            DataFormat::Human => print_records(&records, shell),
+            DataFormat::Json => {
+                for record in records.iter() {
+                    listing.waiting.push(serde_json::to_value(record)?);
+                }
+            }
+        }
+
+        let count = plural(replay.pending.len() as u64, "record");
+        let found = match part.part_of {
+            Some(_) => format!("{count} in the quarantine of `{}`", part.slug),
+            None => format!("{count} in the quarantine"),
+        };
+        shell.status(StatusTone::Note, "Found", &found);
+        total += replay.pending.len();
+
+        if !replay.pending.is_empty() {
+            shell.help(&match replay.unsupported_reason() {
+                Some(why) => not_replayable(part, &why, cluster_flags).hints.join("; "),
+                None => format!(
+                    "`{} --export corrected.jsonl` writes them to a file that you can edit",
+                    replay_command(part, cluster_flags)
+                ),
+            });
+        }
+    }
+
+    job_report.outcome = found_outcome(total);
+    if context.format == DataFormat::Json {
+        shell.print_json(&listing)?;
     }
     Ok(Exit::Ok)
+}
+
+/// Summarizes a job that has replayed nothing for the audit log.
+fn found_outcome(pending: usize) -> String {
+    let records = plural(pending as u64, "record");
+    format!("found {records} in the quarantine")
+}
+
+/// The command to suggest in hints. `cluster_flags` select the deployment in a cluster.
+fn replay_command(pipeline: &Pipeline, cluster_flags: Option<&str>) -> String {
+    let slug = &pipeline.slug;
+    cluster_flags.map_or_else(
+        || format!("runi replay {slug}"),
+        |cluster_flags| format!("runi replay {slug} --cluster {cluster_flags}"),
+    )
 }
 
 /// Exports the pending records to `file`. In a cluster, they go into `job_report` instead, and the
@@ -251,7 +350,7 @@ fn export_pending(
 /// The error for a scenario that does not support replays. `cluster_flags` select the deployment in
 /// a cluster.
 fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -> CommandError {
-    let slug = &pipeline.slug;
+    let slug = pipeline.written_slug();
     let is_incremental = pipeline
         .sources()
         .any(|(_, source)| source.reads_only_new());
@@ -299,10 +398,7 @@ fn visible_records<'r>(
     Ok(Cow::Owned(shown))
 }
 
-fn list(waiting: &[PendingRecord], format: DataFormat, shell: &Shell) -> Result<(), CommandError> {
-    if format == DataFormat::Json {
-        return shell.print_json(&json!({ "waiting": waiting }));
-    }
+fn print_records(waiting: &[PendingRecord], shell: &Shell) {
     let row = |record: &PendingRecord| {
         vec![
             record.id.clone(),
@@ -319,7 +415,6 @@ fn list(waiting: &[PendingRecord], format: DataFormat, shell: &Shell) -> Result<
             &rows,
         ));
     }
-    Ok(())
 }
 
 fn already_exists(path: &Path) -> CommandError {

@@ -279,6 +279,7 @@ fn write(
     let (file, staged) = staged
         .map_err(CommandError::io("create", out))?
         .into_parts();
+    crate::interrupt::remove_on_exit(&staged);
 
     let spec = SinkSpec {
         name: &args.contract,

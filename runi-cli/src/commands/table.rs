@@ -182,8 +182,10 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
 
     let not_a_table = || {
         let shown = table.strip_prefix(global.directory()).unwrap_or(&table);
-        CommandError::usage(format!("`{}` is not a Delta table", shown.display()))
-            .hint("name the directory that a sink with `type=delta` has as its `path`")
+        CommandError::usage(format!("`{}` is not a Delta table", shown.display())).suggest_path(
+            &table,
+            "name the directory that a sink with `type=delta` has as its `path`",
+        )
     };
     let is_address = scheme(&table.to_string_lossy()).is_some();
     if !is_address && !table.join("_delta_log").is_dir() {

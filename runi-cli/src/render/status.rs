@@ -5,6 +5,7 @@ use crate::shell::{StatusTone, status_line};
 use runi_engine::runner::{PlannedRun, ScenarioPlan};
 use runi_engine::status::Status;
 use runi_model::interval::Interval;
+use runi_model::text::interval_range;
 use std::fmt::Display;
 
 /// The slug of a scenario, followed by the interval if there is one.
@@ -12,15 +13,6 @@ pub(crate) fn run_name(slug: &str, interval: Option<impl Display>) -> String {
     match interval {
         Some(interval) => format!("{slug} {interval}"),
         None => slug.to_owned(),
-    }
-}
-
-/// `FIRST to LAST`, or a single interval.
-pub(crate) fn interval_range(first: Interval, last: Interval) -> String {
-    if first == last {
-        first.to_string()
-    } else {
-        format!("{first} to {last}")
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-pub(crate) use runi_model::text::{bytes, duration, number, plural};
+pub(crate) use runi_model::text::{bytes, duration, number, plural, shell_word};
 
 /// Renders a table. `right` marks the right-aligned columns; missing values mean left.
 pub(crate) fn table(header: &[&str], right: &[bool], rows: &[Vec<String>]) -> String {
@@ -41,15 +41,6 @@ pub(crate) fn indent(text: &str, spaces: usize) -> String {
     text.lines()
         .map(|line| format!("{:spaces$}{line}\n", ""))
         .collect()
-}
-
-/// Quotes an argument for a POSIX shell, if it needs that.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_+=:,./@".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// The [`duration`] since `start`.

@@ -39,7 +39,7 @@ pub fn workspace(user: &User) -> Space {
     let space = Space::orders();
     space.replace(
         "Runi.toml",
-        "name = \"my-workspace\"\n",
+        "name = \"my-workspace\"\nversion = \"0.1.0\"\n",
         "name = \"orders\"\nversion = \"1.0.0\"\n",
     );
     user.runi(&space, &["artifact", "keys", "generate", "release"])

@@ -32,12 +32,14 @@ mod leaving;
 #[cfg(target_os = "linux")]
 mod linearizable;
 #[cfg(target_os = "linux")]
+mod materialize;
 mod outages;
 mod overrides;
 mod ownership;
 mod placement;
 #[cfg(target_os = "linux")]
 mod processes;
+mod readme;
 mod remote;
 #[cfg(target_os = "linux")]
 mod resilience;

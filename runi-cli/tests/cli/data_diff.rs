@@ -239,7 +239,7 @@ fn a_change_cannot_show_what_the_old_version_does_not_read() {
             "Feature: X\n\nScenario: x\n  @source(type=csv, path=\"{path}\", header=false, delimiter=\"|\", contract=Line) as l\n  @sink\n"
         )
     };
-    let release = "@step(name=Q)\n    @do select id, reverse(email) as shop, amount from raw\n    \
+    let release = "@step(name=Q)\n    @do select id, substr(email, 2) as shop, amount from raw\n    \
                    @release(email, because=\"x\", by=\"@me\")";
     let released = FEATURE.replace(
         "@do   select id, shop, amount * 2 as amount from raw where id < 4",
@@ -249,7 +249,7 @@ fn a_change_cannot_show_what_the_old_version_does_not_read() {
     for (path, text, secret) in [
         ("features/x.dsl", reader("private.csv"), "hunter2"),
         ("features/x.dsl", reader("sales.csv"), "x.org"),
-        ("features/all.dsl", released, "gro.x"),
+        ("features/all.dsl", released, "x.org"),
     ] {
         space.write(path, &text);
 

@@ -4,7 +4,7 @@ use crate::support::{CommandResult, Space, git};
 use std::fs;
 use std::path::Path;
 
-fn document(path: &str) -> String {
+pub fn document(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
 }
 
@@ -27,7 +27,7 @@ pub fn assert_current(path: &str, text: &str) {
 }
 
 /// The lines of each fenced block in a language.
-fn fences<'t>(text: &'t str, language: &str) -> Vec<Vec<&'t str>> {
+pub fn fences<'t>(text: &'t str, language: &str) -> Vec<Vec<&'t str>> {
     let mut lines = text.lines();
     let mut out = Vec::new();
     while let Some(line) = lines.next() {

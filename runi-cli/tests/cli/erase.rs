@@ -843,6 +843,27 @@ fn errors_about_partitions_do_not_have_their_values() {
 }
 
 #[test]
+fn an_erased_file_stays_fresh_unless_another_tool_has_changed_it() {
+    let space = table_of("@sink(type=csv, path=\"out/x.csv\", contract=Readable)");
+    space.write(
+        "in/customers.csv",
+        "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n",
+    );
+    let status = || space.runi(&["ls", "--format", "json"]).exits(0).array()[0]["status"].clone();
+
+    space.runi(&["run"]).exits(0);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
+    assert_eq!(status(), "fresh");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(column(&space, "out/x.csv", "id"), ["8"]);
+
+    space.runi(&["run", "--force"]).exits(0);
+    space.replace("out/x.csv", "zed", "zoey");
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
+    assert_eq!(status(), "stale");
+}
+
+#[test]
 fn the_end_of_a_chain_adds_no_row_twice() {
     let copy = |name: &str, from: &str, sink: &str| {
         format!(

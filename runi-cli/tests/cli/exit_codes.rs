@@ -267,6 +267,41 @@ fn a_missing_source_exits_with_1_and_a_suggestion() {
 }
 
 #[test]
+fn a_missing_source_does_not_stop_other_scenarios_of_its_feature() {
+    let space = Space::rows(DATA);
+    let broken = COPY
+        .replace("Feature: Copies\n", "")
+        .replace("Copy rows", "Broken")
+        .replace("data/rows.csv", "data/missing.csv")
+        .replace("out/", "out/broken-");
+    space.write("features/copy.dsl", format!("{COPY}{broken}"));
+
+    space.runi(&["run", "copy-rows"]).exits(0);
+    space
+        .runi(&["run", "broken"])
+        .exits(1)
+        .stderr_has(&["E0608"]);
+}
+
+#[test]
+fn a_field_with_two_labels_is_shown_once() {
+    let space = Space::rows_with(
+        DATA,
+        &[
+            ("name  string", "name  string  @pii(name)"),
+            ("out/rows.csv\"", "out/rows.csv\", contract=Row"),
+        ],
+    );
+
+    let done = space
+        .runi(&["check"])
+        .exits(1)
+        .stderr_has(&["E0501", "`@pii(name)`; written to this field"]);
+
+    assert_eq!(done.stderr.matches("written to this field").count(), 1);
+}
+
+#[test]
 fn an_unwritable_output_exits_with_4() {
     let space = Space::rows(DATA);
     space.write("out", "a file, not a directory");
@@ -284,19 +319,10 @@ fn an_unwritable_output_exits_with_4() {
     assert_eq!(space.leftovers(), Vec::<String>::new());
 }
 
-/// Runs a command without the right of root to read all files.
+/// `None` if `setpriv` is not installed.
 #[cfg(target_os = "linux")]
 fn unprivileged(space: &Space, args: &[&str]) -> Option<CommandResult> {
-    let mut command = std::process::Command::new("setpriv");
-    command
-        .args([
-            "--inh-caps=-all",
-            "--bounding-set=-all",
-            env!("CARGO_BIN_EXE_runi"),
-        ])
-        .args(args)
-        .current_dir(space.root());
-    let output = command
+    let output = crate::support::unprivileged_command(space, args)
         .output()
         .ok()
         .filter(|output| output.status.code() != Some(127))?;

@@ -228,7 +228,9 @@ fn runs_are_listed_newest_first_and_a_changed_log_is_detected() {
     assert_eq!(ids(&["runs", "--last", "1", "--format", "json"]), all[..1]);
     assert_eq!(ids(&["runs", "clean-orders", "--format", "json"]), all);
     assert_eq!(ids(&["runs", &all[1], "--format", "json"]), all[1..2]);
-    assert_eq!(ids(&["runs", "another", "--format", "json"]).len(), 0);
+    space
+        .runi(&["runs", "another", "--format", "json"])
+        .exits(2);
     let listed = space.runi(&["runs"]).exits(0).stdout;
     assert_eq!(listed.lines().count(), 4);
     assert!(listed.lines().nth(1).unwrap().starts_with(&all[0]));

@@ -343,6 +343,8 @@ fn the_dashboard_follows_local_runs_and_edits() {
             .filter(|line| line.starts_with("runi_active_read_rows"));
         series.any(|line| line.contains(" 3000")).then_some(())
     });
+    let metrics = space.text("runi.prom");
+    assert!(metrics.contains("runi_active_heartbeat_timestamp_seconds{"));
     wait_for("", "its code changed");
 }
 
@@ -386,6 +388,49 @@ fn changed_code_makes_a_dataset_stale_without_a_run_log() {
 
     space.replace("features/chain.dsl", "count(*) as", "count(*) + 1 as");
     assert_eq!(statuses(&health(&space, &["report"])), ["stale"]);
+}
+
+#[test]
+fn a_source_of_another_flow_blocks_a_dataset_without_being_upstream() {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write("contracts/row.contract", "Contract: Row\n  id  int64\n");
+    space.write(
+        "features/shop.dsl",
+        r#"Feature: Shop
+
+Scenario: load
+  @source(type=csv, path="a.csv", contract=Row) as rows
+  @sink(type=csv, path="out/a.csv", name=loaded)
+
+Scenario: both
+  @source(loaded) as a
+  @source(type=csv, path="b.csv", contract=Row) as b
+  @step(name=FromA)
+    @do select id from a
+  @sink(type=csv, path="out/from-a.csv")
+  @step(name=FromB)
+    @do select id from b
+  @sink(type=csv, path="out/from-b.csv")
+"#,
+    );
+    space.write("a.csv", "id\n1\n");
+    space.write("b.csv", "id\n2\n");
+    space.runi(&["run"]).exits(0);
+
+    space.runi(&["dashboard", "--out", "site"]).exits(0);
+    let pages = std::fs::read_dir(space.path("site")).unwrap();
+    let input = pages
+        .map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap())
+        .find(|page| page.contains("<h1>b.csv</h1>") && page.contains("No scenario of this"))
+        .unwrap();
+    assert!(input.contains("out/from-b.csv") && !input.contains("out/from-a.csv"));
+
+    std::fs::remove_file(space.path("a.csv")).unwrap();
+    space.runi(&["run", "--keep-going"]).exits(4);
+    let blocked = health(&space, &["both"]);
+    assert_eq!(statuses(&blocked), ["upstream"; 2]);
+    assert!(blocked.iter().all(|it| it["root_cause"] == "out/a.csv"));
 }
 
 #[test]

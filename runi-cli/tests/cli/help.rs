@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The name and the help text of each command, in the order of the help.
-fn helps() -> Vec<(Vec<String>, String)> {
+pub fn helps() -> Vec<(Vec<String>, String)> {
     let space = Space::empty();
     let mut found = Vec::new();
     let mut names: Vec<Vec<String>> = vec![vec![]];
@@ -49,7 +49,7 @@ const CLUSTER_COMMANDS: &[&str] = &[
     "runs resume",
 ];
 
-fn needs_cluster(example: &str) -> bool {
+pub fn needs_cluster(example: &str) -> bool {
     let is_used = |command| format!("{example} ").starts_with(&format!("runi {command} "));
     CLUSTER_COMMANDS.iter().any(is_used) && !example.starts_with("runi dashboard --out")
         || example.contains("--cluster")
@@ -113,7 +113,7 @@ fn the_reference_of_commands_is_current() {
 }
 
 /// The examples of a help text.
-fn examples(help: &str) -> Vec<&str> {
+pub fn examples(help: &str) -> Vec<&str> {
     let listed = help
         .split("\nExamples:\n")
         .nth(1)
@@ -332,7 +332,7 @@ fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsSt
     if needs_key || example.contains(" registry") {
         space.replace(
             "Runi.toml",
-            "name = \"my-workspace\"",
+            "name = \"my-workspace\"\nversion = \"0.1.0\"",
             "name = \"orders\"\nversion = \"1.0.0\"",
         );
         runi(&["artifact", "keys", "generate", "release"]);

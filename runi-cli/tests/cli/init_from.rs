@@ -70,3 +70,20 @@ fn words_for_null_reach_the_source() {
     space.runi(&["run"]).exits(0);
     assert_eq!(space.table("out/planes.parquet").len(), 3);
 }
+
+#[test]
+fn every_new_workspace_has_the_version_that_publishing_needs() {
+    let space = Space::empty();
+    space.write("people.csv", "id\n1\n");
+    for (directory, flag, value) in [
+        ("a", "--template", "default"),
+        ("b", "--template", "empty"),
+        ("c", "--template", "finance"),
+        ("d", "--from", "people.csv"),
+    ] {
+        space.runi(&["init", directory, flag, value]).exits(0);
+
+        let manifest = space.text(&format!("{directory}/Runi.toml"));
+        assert!(manifest.contains("\nversion = \"0.1.0\"\n"), "{manifest}");
+    }
+}

@@ -19,6 +19,7 @@ mod cluster;
 mod comment;
 mod compatibility;
 mod contract_history;
+mod conventions;
 mod coverage;
 mod data_diff;
 #[cfg(all(feature = "mysql", feature = "sqlite"))]

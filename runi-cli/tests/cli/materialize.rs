@@ -123,3 +123,27 @@ fn a_diff_finds_an_edit_of_a_materialized_step() {
         .runi(&["diff", "HEAD"])
         .stdout_has(&["Copy rows: Large"]);
 }
+
+#[test]
+fn the_name_of_a_scenario_covers_the_runs_and_quarantines_of_its_parts() {
+    let space = space();
+    space.write("data/rows.csv", format!("{ROWS}x,d\n"));
+    space.replace(
+        "features/copy.dsl",
+        "@sink(result, type=csv)",
+        "@sink(result, type=csv)\n  @sink(type=json, path=\"dlq/bad.jsonl\", on=invalid)",
+    );
+    run(&space, "copy-rows", 0);
+
+    for (name, count) in [("copy-rows", 2), ("Copy rows", 2), ("copy-rows-large", 1)] {
+        let runs = space.runi(&["runs", name, "--format", "json"]);
+        assert_eq!(runs.exits(0).array().len(), count, "{name}");
+
+        let pending = space.runi(&["replay", name, "--format", "json"]);
+        assert_eq!(pending.exits(0).json()["waiting"][0]["row"], 4, "{name}");
+    }
+    space
+        .runi(&["replay", "copy-rows", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["cannot replay records", "`runi run copy-rows`"]);
+}

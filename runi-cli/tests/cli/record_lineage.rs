@@ -95,8 +95,79 @@ fn a_trace_shows_no_sensitive_value() {
         .stdout_has(&["no row has this key"]);
     space
         .runi(&["lineage", "nmed", "--row", "order_id=1"])
-        .exits(1)
+        .exits(2)
         .stderr_has(&["did you mean `named`"]);
+}
+
+#[test]
+fn a_trace_follows_the_keys_of_equality_joins() {
+    let space = shop();
+    space.write("data/fees/all.csv", "id,fee\n4,111\n");
+    space.write(
+        "contracts/fee.contract",
+        "Contract: Fee\n  id   int64\n  fee  int64\n",
+    );
+
+    for (join, is_followed) in [
+        ("join fees f using (id)", true),
+        ("natural join fees f", true),
+        ("left join fees f on o.id = f.id", true),
+        ("join fees f on o.id = f.id - 3", false),
+    ] {
+        space.write(
+            "features/fees.dsl",
+            format!(
+                "Feature: Fees\n\nScenario: fees\n  \
+                 @source(type=csv, path=\"data/fees/all.csv\", contract=Fee) as raw\n  \
+                 @sink(type=parquet, path=\"out/fees.parquet\", contract=Fee)\n\n\
+                 Scenario: joined\n  \
+                 @source(type=delta, path=\"out/clean\", contract=Order) as orders\n  \
+                 @source(type=parquet, path=\"out/fees.parquet\", contract=Fee) as fees\n  \
+                 @do select o.id as order_id, f.fee from orders o {join}\n  \
+                 @sink(type=parquet, path=\"out/joined.parquet\")\n"
+            ),
+        );
+        space.runi(&["run"]).exits(0);
+
+        let key = if is_followed {
+            "order_id=4"
+        } else {
+            "order_id=1"
+        };
+        let steps = trace(&space, "joined", key);
+        let has_fees = steps.iter().any(|it| it["location"] == "out/fees.parquet");
+        assert_eq!(has_fees, is_followed, "{join}");
+        assert_eq!(steps[0]["untraced"] == json!([]), is_followed, "{join}");
+    }
+}
+
+#[test]
+fn upstream_matches_are_not_presented_as_the_origin() {
+    let space = shop();
+    space.runi(&["run"]).exits(0);
+
+    let [named, clean] = trace(&space, "named", "order_id=4").try_into().unwrap();
+    assert_eq!(named["may_not_have_contributed"], false);
+    assert_eq!(clean["may_not_have_contributed"], true);
+    space
+        .runi(&["lineage", "named", "--row", "order_id=4"])
+        .exits(0)
+        .stdout_has(&["they may not have contributed"]);
+}
+
+#[test]
+fn a_missing_row_suggests_where_to_look() {
+    let space = shop();
+    space.runi(&["run"]).exits(0);
+
+    space
+        .runi(&["lineage", "out/clean", "--row", "id=2"])
+        .exits(1)
+        .stderr_has(&["quarantine `out/bad.jsonl`", "`runi replay clean`"]);
+    space
+        .runi(&["lineage", "out/clean", "--row", "_runi_stage=Paid,id=4"])
+        .exits(1)
+        .stderr_has(&["repeat `--row`"]);
 }
 
 #[test]
@@ -192,4 +263,62 @@ fn a_missing_upstream_dataset_does_not_hide_the_rest_of_a_trace() {
         .exits(4)
         .stdout_has(&["out/named.csv"])
         .stderr_has(&["`out/clean` is missing from the trace"]);
+}
+
+/// A scenario with this `body` has loaded one row. Then `records` is switched on, and another row
+/// replaces it in the source.
+fn switched_on(body: &str) -> Space {
+    let space = Space::empty();
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"shop\"\n\n[lineage]\nrecords = false\n",
+    );
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  id          int64  @required\n  valid_from  date   @required\n",
+    );
+    space.write(
+        "features/copy.dsl",
+        format!("Feature: Copy\n\nScenario: copy\n  {body}\n"),
+    );
+    space.write("data/a.csv", "id,valid_from\n1,2026-01-01\n");
+    space.runi(&["run"]).exits(0);
+
+    space.replace("Runi.toml", "false", "true");
+    std::fs::remove_file(space.path("data/a.csv")).unwrap();
+    space.write("data/b.csv", "id,valid_from\n2,2026-01-02\n");
+    space
+}
+
+#[test]
+fn a_switch_does_not_mix_the_columns_of_partitions() {
+    let space = switched_on(
+        "@source(type=csv, path=\"data/*.csv\", contract=Row) as rows\n  \
+         @sink(type=csv, path=\"out/rows\", partition=id, mode=replace)",
+    );
+    space.runi(&["run"]).exits(1).stderr_has(&["E0840"]);
+    assert!(!space.exists("out/rows/id=2"));
+
+    space.runi(&["run", "copy", "--adopt"]).exits(0);
+    space.runi(&["run", "--force"]).exits(0);
+    assert!(space.exists("out/rows/id=1") && space.exists("out/rows/id=2"));
+
+    space.replace("Runi.toml", "true", "false");
+    space.runi(&["run"]).exits(1).stderr_has(&["E0840"]);
+    space
+        .runi(&["run", "copy", "--full-refresh", "--yes"])
+        .exits(0);
+    space.runi(&["run", "--force"]).exits(0);
+}
+
+#[test]
+fn a_switch_suggests_to_keep_a_history() {
+    let space = switched_on(
+        "@source(type=csv, path=\"data/*.csv\", contract=Row, since=last) as rows\n  \
+         @sink(type=delta, path=\"out/rows\", mode=history, key=id)",
+    );
+    space
+        .runi(&["run"])
+        .exits(0)
+        .stderr_has(&["has loaded; accept it with `--adopt`, or give up its history"]);
 }

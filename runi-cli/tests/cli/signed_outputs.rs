@@ -244,6 +244,20 @@ fn a_copy_of_a_table_is_verified_with_its_bundle() {
 }
 
 #[test]
+fn the_names_of_its_files_do_not_turn_an_output_into_an_artifact() {
+    let shop = Shop::new(APPEND);
+    shop.sign(ROWS);
+
+    fs::remove_dir_all(shop.space.path("out/sales")).unwrap();
+    shop.space.write("out/sales/rows.csv", "id\n1\n");
+    shop.verify(&[]).exits(1).stderr_has(&["is not verified"]);
+
+    shop.space
+        .write("out/sales/oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#);
+    shop.verify(&[]).exits(1).stderr_has(&["is not verified"]);
+}
+
+#[test]
 fn a_partitioned_directory_is_signed_with_the_partitions_that_a_run_keeps() {
     let shop = Shop::new(
         r#"@sink(type=csv, path="out/sales", contract=Sale, mode=replace, partition="region")"#,

@@ -139,6 +139,18 @@ impl Space {
     }
 }
 
+/// A command in `space` for which file permissions apply, even if the tests run as root.
+#[cfg(target_os = "linux")]
+pub fn unprivileged_command(space: &Space, args: &[&str]) -> Command {
+    let mut command = Command::new("setpriv");
+    command
+        .args(["--inh-caps=-all", "--bounding-set=-all"])
+        .arg(env!("CARGO_BIN_EXE_runi"))
+        .args(args)
+        .current_dir(space.root());
+    command
+}
+
 /// The result of a command.
 pub struct CommandResult {
     pub code: Option<i32>,

@@ -320,6 +320,19 @@ fn the_file_with_metrics_has_the_scenarios_that_exist() {
 }
 
 #[test]
+fn a_command_that_runs_nothing_removes_the_gauges_of_a_killed_run() {
+    let space = Space::rows("id,name\n1,a\n");
+    space.runi(&["run"]).exits(0);
+    space.write("runi.prom", "runi_active_read_rows 1\n");
+
+    let mut command = space.command(&["run"]);
+    let output = command.env("RUNI_METRICS_FILE", "runi.prom").output();
+    CommandResult::new(output.unwrap(), &["run"]).exits(0);
+    assert_eq!(space.records().len(), 1);
+    assert!(!space.text("runi.prom").contains("runi_active_"));
+}
+
+#[test]
 fn counters_go_on_after_a_damaged_file() {
     let space = Space::rows("id,name\n1,a\n");
     let has_counted = |runs: u32| {

@@ -333,9 +333,9 @@ impl CatalogCache {
                 pipelines.extend(compiled.pipelines.into_iter().filter(gets_them));
             }
 
-            let changed = DeclaredState::from_pipelines(&artifact, &environment, &pipelines)
-                .map_err(unreadable)?;
-            let mut catalog = changed.map(|changed| changed.catalog).unwrap_or_default();
+            let mut catalog = DeclaredState::catalog_of(&artifact, &environment, &pipelines)
+                .map_err(unreadable)?
+                .unwrap_or_default();
             if let Some(declared) = &declared {
                 catalog.note_moves(declared);
             }

@@ -23,6 +23,7 @@ use runi_model::zone::Zone;
 use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -75,6 +76,9 @@ pub(crate) struct DeployedScenario {
     /// See [`Pipeline::refreshed_paths`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refreshed_paths: Vec<String>,
+    /// See [`Pipeline::part_of`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<String>,
     /// Its upstream scenarios.
     pub after: BTreeSet<String>,
     /// The required secret references, and whether each is generated if missing.
@@ -202,7 +206,42 @@ impl DeployedScenario {
     }
 }
 
+/// The text of a workspace file, which is empty if the file does not exist.
+fn file_text<'f>(files: &'f BTreeMap<String, Vec<u8>>, path: &str) -> Cow<'f, str> {
+    files
+        .get(path)
+        .map(|bytes| String::from_utf8_lossy(bytes))
+        .unwrap_or_default()
+}
+
+fn catalog_with_code(
+    artifact: &Artifact,
+    files: &BTreeMap<String, Vec<u8>>,
+    environment: &str,
+    outputs: Option<&str>,
+    pipelines: &[Pipeline],
+) -> Catalog {
+    let mut catalog = Catalog::new(artifact.name(), environment, outputs, pipelines);
+    catalog.load_code(|path| Some(file_text(files, path).into_owned()));
+    catalog
+}
+
 impl DeclaredState {
+    /// Only the catalog of [`Self::from_pipelines`], without the digests that take most of its time.
+    pub(crate) fn catalog_of(
+        artifact: &Artifact,
+        environment: &str,
+        pipelines: &[Pipeline],
+    ) -> Result<Option<Catalog>, ArtifactError> {
+        let files = artifact.files()?;
+        let manifest = manifest::read(manifest::FILE, &file_text(&files, manifest::FILE)).manifest;
+
+        Ok(manifest.environments.get(environment).map(|settings| {
+            let outputs = settings.outputs.as_deref();
+            catalog_with_code(artifact, &files, environment, outputs, pipelines)
+        }))
+    }
+
     /// Reads what a verified artifact declares for an environment. `None` if it has no such
     /// environment.
     pub(crate) fn from_artifact(
@@ -222,12 +261,7 @@ impl DeclaredState {
         pipelines: &[Pipeline],
     ) -> Result<Option<Self>, ArtifactError> {
         let files = artifact.files()?;
-        let text = |path: &str| {
-            files
-                .get(path)
-                .map(|bytes| String::from_utf8_lossy(bytes))
-                .unwrap_or_default()
-        };
+        let text = |path: &str| file_text(&files, path);
         let manifest = manifest::read(manifest::FILE, &text(manifest::FILE)).manifest;
         if !manifest.environments.contains_key(environment) {
             return Ok(None);
@@ -259,6 +293,7 @@ impl DeclaredState {
                 inputs: input_locations(pipeline, &writers, outputs.as_deref()),
                 outputs: sink_outputs(pipeline, outputs.as_deref()),
                 refreshed_paths: pipeline.refreshed_paths().map(str::to_owned).collect(),
+                part_of: pipeline.part_of.clone(),
                 after,
                 secrets: secrets(pipeline, &manifest, environment),
                 resources: pipeline.resources,
@@ -285,8 +320,8 @@ impl DeclaredState {
             outputs: outputs.clone(),
             scenarios: scenarios.collect(),
         };
-        let mut catalog = Catalog::new(artifact.name(), environment, outputs.as_deref(), pipelines);
-        catalog.load_code(|path| Some(text(path).into_owned()));
+        let catalog =
+            catalog_with_code(artifact, &files, environment, outputs.as_deref(), pipelines);
 
         let obstacle = pipelines.iter().find_map(|pipeline| {
             let plugin = pipeline.plugins().find(|plugin| {
@@ -358,6 +393,17 @@ impl Deployment {
         self.scenarios
             .iter()
             .filter(|(_, deployed)| deployed.is_service())
+    }
+
+    /// These scenarios and the parts that store their materialized steps.
+    pub(crate) fn with_parts(&self, mut selected: BTreeSet<String>) -> BTreeSet<String> {
+        for (name, deployed) in &self.scenarios {
+            let whole = deployed.part_of.as_ref();
+            if whole.is_some_and(|whole| selected.contains(whole)) {
+                selected.insert(name.clone());
+            }
+        }
+        selected
     }
 
     /// These scenarios and everything downstream of them.

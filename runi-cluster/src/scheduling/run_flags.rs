@@ -2,6 +2,7 @@
 
 use crate::deploy::deployment::{DeployedScenario, Deployment};
 use runi_api::v1::{Run, StartRunsRequest};
+use runi_model::name::slug;
 use runi_model::refresh::{RefreshedDatasets, SharedDatasetError};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,17 +43,21 @@ pub(crate) struct RunFlags {
 impl RunFlags {
     pub(crate) fn of(request: &StartRunsRequest) -> Self {
         Self {
-            named: request
-                .scenarios
-                .iter()
-                .map(|name| name.strip_suffix('+').unwrap_or(name).to_owned())
-                .collect(),
+            named: request.scenarios.iter().map(|name| slug(name)).collect(),
             has_start: !request.start.is_empty(),
             force: request.force,
             full_refresh: request.full_refresh,
             adopt: request.adopt,
             accept_gaps: request.accept_gaps,
             accept_changes: request.accept_changes,
+        }
+    }
+
+    /// Extends the flags to all parts of the named scenarios.
+    pub(crate) fn with_parts(self, deployment: &Deployment) -> Self {
+        Self {
+            named: deployment.with_parts(self.named),
+            ..self
         }
     }
 

@@ -67,6 +67,7 @@ pub(crate) fn new_run(
         workspace: deployment.workspace.clone(),
         environment: deployment.environment.clone(),
         scenario: scenario.to_owned(),
+        part_of: deployed.part_of.clone().unwrap_or_default(),
         herd: deployed.herd.clone(),
         artifact: deployment.artifact.clone(),
         started_by: by.to_owned(),

@@ -182,7 +182,7 @@ pub(super) fn net_changes(
             format!(
                 "has deleted rows in version {version}; to apply them, add a boolean field such as \
                  `gone` to the contract of the source, `deleted=gone` to the source, and \
-                 `delete=\"gone\"` to each sink, which must have `mode=merge`"
+                 `delete=\"gone\"` to each sink, which must have `mode=merge` or `mode=history`"
             ),
         ));
     }

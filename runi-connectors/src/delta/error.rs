@@ -28,6 +28,12 @@ pub(super) enum IncompatibleTable {
          sink, or ask the table's owner to drop the constraint"
     )]
     RequiredColumn(String),
+    #[error(
+        "the sink does not write {}, so the rows that it replaces would lose values that another \
+         tool has written; declare these columns and supply their values, or write to a new table",
+        quoted_list(.0)
+    )]
+    ForeignColumns(Vec<String>),
     #[error("the table has constraints that these rows were not checked against")]
     NewConstraints,
     #[error("another writer has changed the columns of the table; run again")]

@@ -23,6 +23,7 @@ mod maintenance;
 mod mapping;
 mod merge;
 mod old_files;
+mod ownership;
 mod parts;
 mod plan;
 mod protocol;
@@ -213,6 +214,8 @@ impl DeltaSinkTable {
         if updates_rows && protocol::has_change_feed(config) {
             return Err(incompatible(IncompatibleTable::ChangeFeed));
         }
+
+        table.check_ownership(&found, &spec.dataset)?;
         Ok(table)
     }
 
@@ -261,10 +264,7 @@ impl DeltaSinkTable {
         let evolution = SchemaEvolution {
             keeps_rows: self.keeps_rows,
             has_contract: self.notes.contains_key(runi_io::sink::CONTRACT),
-            is_managed: config
-                .metadata()
-                .configuration()
-                .contains_key(schema::MANAGED),
+            is_managed: schema::is_managed(config),
         };
         schema::changed(&self.schema, &config.logical_schema(), evolution)
     }

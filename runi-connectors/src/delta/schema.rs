@@ -1,10 +1,16 @@
 //! Schema evolution: the columns of a table after a commit.
 
 use super::error::IncompatibleTable;
+use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::kernel::{ArrayType, DataType, MapType, StructField, StructType};
 
 /// The table property that marks a table as created by Runi.
 pub(super) const MANAGED: &str = "runi.managed";
+
+/// Whether the table has the property [`MANAGED`].
+pub(super) fn is_managed(config: &TableConfiguration) -> bool {
+    config.metadata().configuration().contains_key(MANAGED)
+}
 
 /// How far a sink may change the schema of its table.
 #[derive(Debug, Clone, Copy)]

@@ -453,6 +453,7 @@ fn without_body(node: &PipelineNode, has_same_contract: bool) -> (PipelineNode, 
         NodeKind::Source(source) => {
             source.contract = only_name(source.contract.as_ref()).filter(|_| !has_same_contract);
             source.has_inferred_contract = false;
+            source.is_materialized_step = false;
             (source.only_new, source.since) = (false, None);
             source.disables_pushdown = false;
             source.is_confined_to_interval = false;
@@ -626,6 +627,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         feature: String::new(),
         scenario: String::new(),
         slug: String::new(),
+        part_of: None,
         origin: SourceOrigin::default(),
         environment: String::new(),
 

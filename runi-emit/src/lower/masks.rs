@@ -7,7 +7,7 @@ use crate::quote::{self, item, name};
 use crate::translate::{is_nested, is_time, literal};
 use crate::{EmitResult, Unsupported};
 use runi_model::contract::Mask;
-use runi_model::ir::{SinkColumn, SinkNode};
+use runi_model::ir::{Pipeline, SinkColumn, SinkNode};
 use runi_model::types::DataType;
 
 const CATEGORY_DOMAIN: &str = "runi/mask/category/v1\0";
@@ -57,7 +57,7 @@ impl PipelineLowering<'_> {
     fn key(&mut self, column: &SinkColumn, mask: &Mask) -> EmitResult<String> {
         let table = self.qualified(KEY);
         if self.out.key_variable.is_none() {
-            let variable = crate::key_variable(self.pipeline)?;
+            let variable = key_variable(self.pipeline)?;
             let (statement, key) = self.dialect.variable(&variable);
             self.out
                 .statements
@@ -140,4 +140,16 @@ impl PipelineLowering<'_> {
             Mask::Hash | Mask::Tokenise | Mask::Encrypt => None,
         }
     }
+}
+
+/// The environment variable with the key for masks.
+fn key_variable(pipeline: &Pipeline) -> EmitResult<String> {
+    let reference = pipeline
+        .mask_key
+        .as_deref()
+        .ok_or(Unsupported::new("a keyed mask without a `mask_key`"))?;
+    let words = reference
+        .trim_start_matches("secret://")
+        .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    Ok(format!("RUNI_KEY_{}", words.to_ascii_uppercase()))
 }

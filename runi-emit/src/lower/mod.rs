@@ -18,7 +18,7 @@ use crate::dialect::{ROW, ScriptDialect, second_digits};
 use crate::gaps::GapCollector;
 use crate::quote::{self, catalog_name, indented, item, name};
 use crate::translate::{TranslationScope, TranslationState};
-use crate::{EmitGap, EmitResult, Unsupported, appended_interval};
+use crate::{EmitGap, EmitResult, Unsupported};
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
 use runi_model::schema::Schema;
@@ -214,7 +214,7 @@ pub(crate) fn lower(
     dialect: &dyn ScriptDialect,
 ) -> Result<(LoweredScenario, Vec<EmitGap>), EmitGap> {
     let out = LoweredScenario {
-        title: crate::title(pipeline),
+        title: title(pipeline),
         schema: name(&format!("{INTERNAL_PREFIX}{}", pipeline.slug)),
         statements: Vec::new(),
         is_sensitive: pipeline.nodes.iter().any(|node| !node.sensitive.is_empty())
@@ -284,7 +284,7 @@ impl PipelineLowering<'_> {
 
         self.comment("The outputs");
         for sink in &pipeline.sinks {
-            if let Some(interval) = appended_interval(pipeline, sink) {
+            if let Some(interval) = sinks::appended_interval(pipeline, sink) {
                 self.record_interval(&sink.location.path, &interval);
             }
         }
@@ -579,4 +579,16 @@ fn has_nanoseconds(ty: &DataType) -> bool {
         DataType::Struct(fields) => fields.iter().any(|(_, ty)| has_nanoseconds(ty)),
         _ => false,
     }
+}
+
+fn title(pipeline: &Pipeline) -> String {
+    let during = pipeline
+        .during
+        .as_ref()
+        .map(|interval| format!(", for {interval}"))
+        .unwrap_or_default();
+    format!(
+        "Scenario: {}{during} ({}:{})",
+        pipeline.scenario, pipeline.origin.path, pipeline.origin.line
+    )
 }

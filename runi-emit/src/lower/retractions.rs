@@ -6,8 +6,8 @@ use super::{
 };
 use crate::quote::{self, catalog_name, indented, item, name, names};
 use crate::translate::cast;
-use crate::{EmitResult, Unsupported, remembers_retractions, retraction_node};
-use runi_model::ir::{RetractionInput, SinkNode};
+use crate::{EmitResult, Unsupported};
+use runi_model::ir::{NodeId, Pipeline, RetractionInput, SinkNode, WriteMode};
 
 impl PipelineLowering<'_> {
     /// The output of a sink whose `valid` rows are masked in the view `written`.
@@ -130,4 +130,16 @@ impl PipelineLowering<'_> {
             None => select,
         })
     }
+}
+
+fn retraction_node(pipeline: &Pipeline, input: &RetractionInput) -> EmitResult<NodeId> {
+    let node = pipeline.nodes.iter().find(|node| node.name == input.node);
+    node.map(|node| node.id)
+        .ok_or_else(|| Unsupported::new(format!("the missing step `{}`", input.node)))
+}
+
+/// Whether the retractions of a sink leave tombstones. Those of an upsert do not if each run reads
+/// its sources as a whole, because it then has the current version of each row.
+fn remembers_retractions(pipeline: &Pipeline, sink: &SinkNode) -> bool {
+    matches!(sink.mode, WriteMode::History { .. }) || pipeline.interval.is_some()
 }

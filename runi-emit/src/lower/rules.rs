@@ -7,7 +7,7 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
-use crate::{EmitResult, Unsupported, range_limit};
+use crate::{EmitResult, Unsupported};
 use runi_model::contract::{Contract, DuplicatePolicy, Field, OnFail, UniqueKey, ValueRange};
 use runi_model::ir::{PipelineNode, SinkNode, SourceNode};
 use runi_model::sql::SqlBindings;
@@ -259,7 +259,7 @@ impl<'a> PipelineLowering<'a> {
         ty: &DataType,
         present: Option<&str>,
     ) -> EmitResult<()> {
-        crate::reject_nested_rules(field)?;
+        reject_nested_rules(field)?;
 
         let column = name(&field.name);
         let rules = &field.rules;
@@ -365,4 +365,32 @@ impl<'a> PipelineLowering<'a> {
             parts.join(" or ")
         })
     }
+}
+
+fn reject_nested_rules(field: &Field) -> EmitResult<()> {
+    let mut nested = field.rules.nested.iter();
+    if nested.any(|nested| nested.rules.value_rules().next().is_some()) {
+        return Err(Unsupported::new("a rule on a nested field"));
+    }
+    Ok(())
+}
+
+/// Converts a bound of `@range` or `@length` to SQL. `literal` writes bounds that are not exact
+/// numbers.
+fn range_limit(
+    limit: &str,
+    ty: &DataType,
+    literal: impl FnOnce(&str) -> EmitResult<String>,
+) -> EmitResult<String> {
+    let limit = limit.trim().trim_matches(['\'', '"']);
+    let text = limit.replace('_', "");
+    if !ty.is_numeric() || is_float(ty) {
+        return literal(&text);
+    }
+    // A cast would round the limit.
+    let is_plain =
+        text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
+    is_plain
+        .then_some(text)
+        .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
 }

@@ -1,6 +1,7 @@
 //! Sinks: the checks of `Then` lines, routes, casts, contracts and masks, in this order.
 
 use super::rules::StageChecks;
+use super::steps::{conditions, nullable_schema};
 use super::{
     DELETED, LayerKind, LayeredQuery, OutputColumn, OutputTable, PipelineLowering, ScriptRelation,
     table_at,
@@ -8,10 +9,10 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, cast, is_float};
-use crate::{EmitResult, Unsupported, append_omission, conditions, nullable_schema};
+use crate::{EmitResult, Unsupported};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
-    NodeKind, PipelineNode, RowRoute, SinkColumn, SinkNode, StorageFormat, WriteMode,
+    NodeKind, Pipeline, PipelineNode, RowRoute, SinkColumn, SinkNode, StorageFormat, WriteMode,
 };
 use runi_model::schema::Schema;
 use runi_sql::resolved::resolve_expr;
@@ -335,4 +336,21 @@ fn finite_checks(sink: &SinkNode) -> StageChecks<'_> {
         }
     }
     finite
+}
+
+/// The name of the scenario's interval, if `sink` appends it. Emitted code records it, and fails
+/// instead of appending it twice. A quarantine is exempt, so that it blocks no other output.
+pub(super) fn appended_interval(pipeline: &Pipeline, sink: &SinkNode) -> Option<String> {
+    let interval = pipeline.during.as_ref()?;
+    (sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid)
+        .then(|| format!("{}/{interval}", pipeline.slug))
+}
+
+/// What emitted code leaves out of a sink with `mode=append`.
+fn append_omission(pipeline: &Pipeline, sink: &SinkNode) -> &'static str {
+    if appended_interval(pipeline, sink).is_some() {
+        "reruns of `mode=append`: if it runs twice for the same interval, it fails"
+    } else {
+        "the idempotency of `mode=append`: if it runs twice, it adds the rows twice"
+    }
 }

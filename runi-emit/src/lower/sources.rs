@@ -10,11 +10,11 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
-use crate::{EmitResult, Unsupported, check_source, reject};
+use crate::{EmitResult, Unsupported};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::{PipelineNode, RowRoute, SinkNode, SourceNode, StorageFormat};
+use runi_model::ir::{Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode, StorageFormat};
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 
@@ -365,4 +365,33 @@ impl<'a> PipelineLowering<'a> {
         });
         Ok(cells)
     }
+}
+
+/// Rejects the first case that applies.
+fn reject(cases: &[(bool, &str)]) -> EmitResult<()> {
+    match cases.iter().find(|(applies, _)| *applies) {
+        Some((_, what)) => Err(Unsupported::new((*what).to_owned())),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a source that a script cannot express.
+fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
+    reject(&[
+        (
+            pipeline.stream.is_some(),
+            "a stream, because it keeps no checkpoint",
+        ),
+        (
+            source.reads_only_new(),
+            "`since=`, because it keeps no checkpoint",
+        ),
+        (
+            source
+                .contract
+                .as_ref()
+                .is_some_and(|binding| !binding.contract.renamed.is_empty()),
+            "`@renamed_from`",
+        ),
+    ])
 }

@@ -2,13 +2,16 @@
 
 use super::rules::StageChecks;
 use super::{LayerKind, LayeredQuery, PipelineLowering, ScriptRelation, TranslatedExpr};
+use crate::EmitResult;
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, bare};
-use crate::{EmitResult, conditions, nullable_schema};
 use runi_model::contract::OnFail;
-use runi_model::ir::{NodeKind, PipelineNode, QueryNode, RowAction, RowsNode};
+use runi_model::ir::{
+    NodeId, NodeKind, PipelineNode, QueryNode, RowAction, RowCondition, RowsNode,
+};
 use runi_model::schema::{Column, Schema};
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::resolved::{resolve_expr, resolve_query};
 
@@ -426,5 +429,37 @@ impl PipelineLowering<'_> {
 
         state.set(&items, LayerKind::Inline);
         Ok(())
+    }
+}
+
+/// A step that only checks conditions.
+pub(super) fn conditions(
+    then: Vec<RowCondition>,
+    on_fail: OnFail,
+    bindings: &SqlBindings,
+) -> RowsNode {
+    RowsNode {
+        input: NodeId(0),
+        uses: None,
+        bindings: bindings.clone(),
+        when: Vec::new(),
+        actions: Vec::new(),
+        then,
+        on_fail,
+    }
+}
+
+/// A schema in which each column can be null.
+pub(super) fn nullable_schema<'a>(
+    columns: impl Iterator<Item = (&'a str, &'a DataType)>,
+) -> Schema {
+    Schema {
+        columns: columns
+            .map(|(name, ty)| Column {
+                name: name.to_owned(),
+                ty: ty.clone(),
+                nullable: true,
+            })
+            .collect(),
     }
 }

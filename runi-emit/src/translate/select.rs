@@ -105,7 +105,8 @@ fn all_of(conditions: &[String]) -> String {
 
 /// Adds a number to a name if it is taken. DuckDB ignores the case.
 fn unique(name: &str, taken: &mut BTreeSet<String>) -> String {
-    crate::numbered(name)
+    std::iter::once(name.to_owned())
+        .chain((2..).map(|number| format!("{name}_{number}")))
         .find(|name| taken.insert(name.to_lowercase()))
         .unwrap_or_default()
 }

@@ -312,8 +312,11 @@ impl<'a> ErasureStore<'a> {
         let spec = SinkSpec {
             location: &self.location,
             mode: &mode,
-            // The rows keep their provenance, so the state of their dataset stays as it is.
-            dataset: DatasetSpec::anonymous(mode.clone()),
+            // The rows keep their provenance, so their dataset records no load.
+            dataset: DatasetSpec {
+                is_erasure: true,
+                ..DatasetSpec::anonymous(mode.clone())
+            },
             path_template: None,
             key: connectors.key(&self.location)?,
             ..spec

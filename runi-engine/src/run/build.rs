@@ -2,7 +2,7 @@
 
 use super::connect::missing;
 use super::context::RunContext;
-use super::contract_stage::{ContractStage, ReferenceAvailability, SharedSet};
+use super::contract_stage::{ContractStage, FeedDeletes, ReferenceAvailability, SharedSet};
 use super::key_versions::{AcrossFiles, SeenFiles, is_plain_upsert, is_upserted_by};
 use super::layout::{PipelineLayout, children, source_with_contract};
 use super::meter::StageMeter;
@@ -179,12 +179,7 @@ impl StageBuilder<'_> {
         let new_rows = self.context.new_row_filter(&node.name).map(Arc::new);
         if let Some(contract) = &mut contract {
             contract.stage.new_rows.clone_from(&new_rows);
-            if let NodeKind::Source(source) = &node.kind {
-                contract
-                    .stage
-                    .deleted_field
-                    .clone_from(&source.location.shape.deleted);
-            }
+            contract.stage.feed_deletes = self.feed_deletes(node, &schema)?;
 
             let key = contract.stage.binding.contract.primary_key();
             let is_upserted = matches!(node.kind, NodeKind::Source(_))
@@ -241,6 +236,9 @@ impl StageBuilder<'_> {
                     .stream
                     .as_ref()
                     .and_then(|stream| stream.repeated(node.id));
+                if source.is_materialized_step {
+                    contract.stage.skip_reports();
+                }
                 Some(contract)
             }
             None => None,
@@ -371,6 +369,39 @@ impl StageBuilder<'_> {
         Ok(deliveries)
     }
 
+    /// `None` unless `node` is a source with `deleted=`.
+    fn feed_deletes(
+        &self,
+        node: &PipelineNode,
+        schema: &SchemaRef,
+    ) -> Result<Option<FeedDeletes>, EngineError> {
+        let NodeKind::Source(source) = &node.kind else {
+            return Ok(None);
+        };
+        let Some(field) = source.location.shape.deleted.clone() else {
+            return Ok(None);
+        };
+
+        // An ordered sink would also need the ordering value, which may be the invalid one.
+        let deletes_by_key = |sink: &SinkNode| {
+            sink.mode.is_unordered_replace()
+                && sink.retractions.iter().any(|input| input.node == node.name)
+        };
+        let sinks = self.pipeline.sinks.iter();
+        let mut data_sinks = sinks.filter(|sink| sink.route != RowRoute::Invalid);
+        let deliveries = if data_sinks.all(deletes_by_key) {
+            self.deliveries(node, schema)?
+        } else {
+            Vec::new()
+        };
+
+        Ok(Some(FeedDeletes {
+            field,
+            source: node.id,
+            deliveries,
+        }))
+    }
+
     /// Compiles the `Then` conditions of the scenario for the rows that `node` sends to sinks.
     fn checks(
         &self,
@@ -455,15 +486,21 @@ impl StageBuilder<'_> {
         }
     }
 
-    /// Whether `node` is a source that has already checked all of its rows against the contract
-    /// with this hash.
+    /// Whether `node` is a source or a materialized step that has already checked all of its rows
+    /// against the contract with this hash.
     fn has_checked(&self, node: NodeId, hash: &str) -> bool {
-        let kind = self.pipeline.nodes.get(node.index()).map(|node| &node.kind);
-        matches!(
-            kind,
-            Some(NodeKind::Source(source))
-                if source.contract.as_ref().is_some_and(|binding| binding.hash == hash)
-        )
+        let Some(node) = self.pipeline.nodes.get(node.index()) else {
+            return false;
+        };
+
+        let checked = match &node.kind {
+            NodeKind::Source(source) => source.contract.as_ref(),
+            NodeKind::Rows(_) | NodeKind::Query(_) => {
+                let contract = node.contract.as_ref();
+                contract.filter(|_| self.pipeline.stores_step())
+            }
+        };
+        checked.is_some_and(|binding| binding.hash == hash)
     }
 
     fn sink(
@@ -499,7 +536,7 @@ impl StageBuilder<'_> {
         let name = format!("sink:{}", sink.name);
         let mut contract = match &sink.contract {
             None => None,
-            // The source has the same contract and the rows are unchanged, so they do not need
+            // The input has the same contract and the rows are unchanged, so they do not need
             // another check.
             Some(binding) if self.has_checked(sink.input, &binding.hash) => None,
             Some(binding) => Some(self.contract(

@@ -6,6 +6,7 @@ use super::key_versions::AcrossFiles;
 use super::meter::{Counter, StageMeter};
 use super::output::PieceOutput;
 use super::profile::RuleProfile;
+use super::retraction::KeyDelivery;
 use super::scan::RejectedRows;
 use super::since::NewRowFilter;
 use super::stream::RepeatedRows;
@@ -18,6 +19,7 @@ use crate::rules::keys::{self, BatchPosition, DuplicateCounts, DuplicateKeys, Ke
 use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references};
 use crate::rules::{ContractRules, RuleInfo, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
+use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
 use runi_formats::parquet::ParquetCatalog;
 use runi_io::batches::without_nulls;
@@ -25,7 +27,7 @@ use runi_io::dataset::Fingerprint;
 use runi_io::keys::BatchEntries;
 use runi_io::rows::{CellFailures, DELETED, RowBatch};
 use runi_model::contract::{DuplicatePolicy, OnFail};
-use runi_model::ir::{ContractBinding, DELETED_FIELD};
+use runi_model::ir::{ContractBinding, DELETED_FIELD, NodeId};
 use runi_model::record::StageKind;
 use runi_model::sql::SqlBindings;
 use rustc_hash::FxHashSet;
@@ -70,8 +72,8 @@ pub(crate) struct ContractStage {
     pub(crate) repeated: Option<RepeatedRows>,
     /// The column that marks the before-images of rows in a CDC stream.
     old: Option<&'static str>,
-    /// The field of `deleted=`. Only for sources.
-    pub(crate) deleted_field: Option<String>,
+    /// Only for sources with `deleted=`.
+    pub(crate) feed_deletes: Option<FeedDeletes>,
     /// The rules that do not apply to the deletes of a sink.
     exempt_for_deletes: Option<RuleMask>,
     /// See [`SinkNode::duplicates_from`](runi_model::ir::SinkNode::duplicates_from).
@@ -80,6 +82,15 @@ pub(crate) struct ContractStage {
     across_files: Option<AcrossFiles>,
     /// Collects the rows that do not pass. Only for sources that a `select` scans directly.
     pub(crate) rejected: Option<Arc<RejectedRows>>,
+}
+
+/// The deletes that a source reads from a change data feed.
+pub(crate) struct FeedDeletes {
+    /// The field of `deleted=`.
+    pub(crate) field: String,
+    pub(crate) source: NodeId,
+    /// The deliveries of the source. Empty unless they let every sink delete a row by its key alone.
+    pub(crate) deliveries: Vec<KeyDelivery>,
 }
 
 /// Identifies a key of a contract within a run.
@@ -198,7 +209,7 @@ impl ContractStage {
             freshness: freshness.map(|freshness| freshness.column.clone()),
             new_rows: None,
             repeated: None,
-            deleted_field: None,
+            feed_deletes: None,
             exempt_for_deletes: None,
             duplicates_from: None,
             across_files: None,
@@ -267,6 +278,17 @@ impl ContractStage {
         // Without its stage, a key needs no pass over the source.
         let is_skipped = self.rules.select(|rule| names.contains(&rule.name()));
         self.keys.retain(|key| !is_skipped.contains(key.bit));
+    }
+
+    /// Stops evaluating warnings and `@freshness`. They reject no row, so no validation record can
+    /// prove them.
+    pub(crate) fn skip_reports(&mut self) {
+        let rules = self.rules.rules().iter();
+        let warnings = rules.filter(|rule| rule.on_fail == OnFail::Warn);
+        let names: Vec<String> = warnings.map(RuleInfo::name).collect();
+
+        self.skip_rules(&names);
+        self.freshness = None;
     }
 
     /// Stops checking that the required `columns` have values.
@@ -640,11 +662,18 @@ impl ContractStage {
         let outdated = match (before_images, versions) {
             // An invalid before-image was either quarantined when it was inserted, or is replaced
             // by an after-image with the same key.
-            (Some(old), _) => old.values() & &invalid(),
+            (Some(old), _) => Some(old.values() & &invalid()),
             // An invalid version is quarantined, as it would be in a run of its own.
-            (None, Some(versions)) => &versions.superseded(&rows.batch, position)? & &!&invalid(),
-            (None, None) => return self.split_all(rows, verdicts, output),
+            (None, Some(versions)) => {
+                Some(&versions.superseded(&rows.batch, position)? & &!&invalid())
+            }
+            (None, None) => None,
         };
+        let retracted = self.retract_invalid_deletes(rows, verdicts, output)?;
+        let Some(outdated) = outdated.into_iter().chain(retracted).reduce(|a, b| &a | &b) else {
+            return self.split_all(rows, verdicts, output);
+        };
+
         let keep = !&outdated;
         output.count(
             &self.meter,
@@ -657,25 +686,42 @@ impl ContractStage {
         self.split_all(&rows, &verdicts.filter(&keep), output)
     }
 
-    /// A quarantined delete would leave an earlier, valid version of its row in the sinks.
-    fn check_deletes(&self, rows: &RowBatch, verdicts: &RuleVerdicts) -> Result<(), EngineError> {
-        let field = self.deleted_field.as_deref();
-        let deletes = field.and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt());
-        let Some(deletes) = deletes else {
-            return Ok(());
+    /// Retracts the keys of the deletes that violate the contract, and returns these rows, if there
+    /// are any. No step may see their values, but the sinks may have an earlier, valid version.
+    fn retract_invalid_deletes(
+        &self,
+        rows: &RowBatch,
+        verdicts: &RuleVerdicts,
+        output: &mut PieceOutput,
+    ) -> Result<Option<BooleanBuffer>, EngineError> {
+        let Some(feed) = &self.feed_deletes else {
+            return Ok(None);
         };
-        if (deletes.values() & &verdicts.rows_with(&self.quarantine)).count_set_bits() == 0 {
-            return Ok(());
+        let deletes = rows.batch.column_by_name(&feed.field);
+        let Some(deletes) = deletes.and_then(|column| column.as_boolean_opt()) else {
+            return Ok(None);
+        };
+        let invalid = deletes.values() & &verdicts.rows_with(&self.invalidating);
+        if invalid.count_set_bits() == 0 {
+            return Ok(None);
         }
 
-        Err(EngineError::Storage(runi_io::StorageError::BadInput {
-            source_name: self.meter.name().to_owned(),
-            file: "the change data feed".to_owned(),
-            message: "deletes a row that violates the contract of the source; move its rules to \
-                      the contract of the sink, where they do not apply to deletes, or reload with \
-                      `--full-refresh`"
-                .to_owned(),
-        }))
+        if feed.deliveries.is_empty() {
+            return Err(EngineError::Storage(runi_io::StorageError::BadInput {
+                source_name: self.meter.name().to_owned(),
+                file: "the change data feed".to_owned(),
+                message: "deletes a row that violates the contract of the source; move its rules \
+                          to the contract of the sink, where they do not apply to deletes, or \
+                          reload with `--full-refresh`"
+                    .to_owned(),
+            }));
+        }
+
+        let deleted = rows
+            .filter(&invalid)
+            .map_err(EngineError::context("cannot filter rows"))?;
+        KeyDelivery::report_all(&feed.deliveries, feed.source, &deleted.batch, output)?;
+        Ok(Some(invalid))
     }
 
     fn split_all(
@@ -701,7 +747,6 @@ impl ContractStage {
         if let Some(row) = failed.set_indices().next() {
             return Err(self.failure(rows, verdicts, row));
         }
-        self.check_deletes(rows, verdicts)?;
 
         let invalid = verdicts.rows_with(&self.invalidating);
         let new = match (&self.repeated, &self.new_rows) {

@@ -151,6 +151,7 @@ pub(crate) fn dataset_spec_with_code(
         deletes: delete_policy(sink),
         resolution: options.resolution,
         rewrites: None,
+        is_erasure: false,
     }
 }
 
@@ -212,6 +213,11 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
         },
         partition: sink.partition.clone(),
         format: Some(sink.location.record_format()),
+        file_metadata: sink
+            .metadata_columns()
+            .filter(|_| !sink.location.format.is_table())
+            .map(|column| column.name().to_owned())
+            .collect(),
     }
 }
 
@@ -666,6 +672,14 @@ impl SinkDataset {
             return Some(format!(
                 "`{sink}` keeps what {code} has loaded, and the privacy labels of these rows; \
                  reload it with {refresh}"
+            ));
+        }
+
+        // A reload cannot restore the versions that the sources no longer have.
+        if matches!(spec.mode, WriteMode::History { .. }) {
+            return Some(format!(
+                "`{sink}` keeps what {code} has loaded; accept it with `--adopt`, or give up its \
+                 history and reload it with {refresh}"
             ));
         }
 

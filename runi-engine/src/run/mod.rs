@@ -885,6 +885,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         feature: pipeline.feature.clone(),
         scenario: pipeline.scenario.clone(),
         slug: pipeline.slug.clone(),
+        part_of: pipeline.part_of.clone(),
         environment: pipeline.environment.clone(),
         interval: pipeline.during.clone(),
         status: RunStatus::Failed,

@@ -9,7 +9,8 @@
 
 use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
-use super::distributed::{PartMeasure, Segment, SegmentWriter, read_segments};
+use super::distributed::{Channel, PartMeasure, Segment, SegmentWriter, read_segments};
+use super::output::PieceOutput;
 use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
 use crate::mask::MaskPlan;
@@ -30,7 +31,7 @@ use runi_io::sink::{BoxedStagedOutput, PartMessage, SinkWriter};
 use runi_io::staging::SharedStaging;
 use runi_io::types::to_arrow;
 use runi_model::contract::DuplicatePolicy;
-use runi_model::ir::{RetractionInput, SinkColumn, SinkNode};
+use runi_model::ir::{NodeId, RetractionInput, SinkColumn, SinkNode};
 use runi_model::sql::SqlBindings;
 use runi_sql::CompiledExpr;
 use std::collections::HashMap;
@@ -105,7 +106,7 @@ impl KeyDelivery {
     }
 
     /// The keys of `rows` as the sink would store them.
-    pub(crate) fn keys(&self, rows: &RecordBatch) -> Result<RecordBatch, EngineError> {
+    fn keys(&self, rows: &RecordBatch) -> Result<RecordBatch, EngineError> {
         let mut selected = BooleanBuffer::new_set(rows.num_rows());
         if let Some(condition) = &self.condition {
             let verdict = condition.evaluate_bool(rows)?;
@@ -114,6 +115,23 @@ impl KeyDelivery {
 
         self.retractions
             .stored_form(&columns(rows, &self.columns)?, selected)
+    }
+
+    /// Reports the keys of `rows` to all `deliveries` of a node. An executor stages them for the driver.
+    pub(crate) fn report_all(
+        deliveries: &[Self],
+        node: NodeId,
+        rows: &RecordBatch,
+        output: &mut PieceOutput,
+    ) -> Result<(), EngineError> {
+        for (index, delivery) in deliveries.iter().enumerate() {
+            let keys = delivery.keys(rows)?;
+            match &mut output.task {
+                Some(task) => task.staged.push((Channel::Delivered(node, index), keys)),
+                None => delivery.add(keys)?,
+            }
+        }
+        Ok(())
     }
 
     /// Reports a result of [`Self::keys`].

@@ -412,15 +412,7 @@ impl StageTree {
             return Ok(());
         }
 
-        for (index, delivery) in stage.deliveries.iter().enumerate() {
-            let keys = delivery.keys(&rows.batch)?;
-            match &mut out.task {
-                Some(task) => task
-                    .staged
-                    .push((Channel::Delivered(stage.id, index), keys)),
-                None => delivery.add(keys)?,
-            }
-        }
+        KeyDelivery::report_all(&stage.deliveries, stage.id, &rows.batch, out)?;
         if stage.is_fed
             && let Some(feed) = out.feeds.get_mut(stage.id.index())
         {

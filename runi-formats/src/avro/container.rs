@@ -4,15 +4,20 @@
 //! truncated block, and ignores the sync markers.
 
 use super::limits::check_schema;
+use super::unions;
 use crate::uuids::with_uuid_strings;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow_avro::codec::Tz;
+use arrow_avro::compression::{CODEC_METADATA_KEY, CompressionCodec};
 use arrow_avro::reader::{ReaderBuilder, read_header_info};
+use arrow_avro::schema::SCHEMA_METADATA_KEY;
 use runi_io::library_message;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek};
+use serde_json::Value;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
+const MAGIC: &[u8] = b"Obj\x01";
 const SYNC_BYTES: usize = 16;
 
 /// The varint of 2³⁴, which is more records than a block can have.
@@ -44,7 +49,10 @@ impl From<io::Error> for AvroFileError {
 /// The start of a file, with its schema, its codec and its sync marker.
 #[derive(Debug)]
 pub struct AvroHeader {
+    /// The header that the decoder gets instead of the file's. See [`unions`].
     bytes: Vec<u8>,
+    /// The size of the file's own header.
+    size: u64,
     schema: SchemaRef,
 }
 
@@ -61,26 +69,25 @@ fn builder() -> ReaderBuilder {
 impl AvroHeader {
     /// # Errors
     /// When the file is not Avro, or Arrow cannot represent its schema.
-    pub fn read(file: impl Read + Seek) -> Result<Self, AvroFileError> {
+    pub fn read(file: impl Read) -> Result<Self, AvroFileError> {
         let invalid = |error: ArrowError| AvroFileError::Header(library_message(&error));
-        let mut file = BufReader::new(file);
 
-        // The reader below reports a malformed header.
-        if let Ok(schema) = read_header_info(&mut file).and_then(|it| it.writer_schema())
-            && let Ok(schema) = serde_json::from_str(&schema.json_string)
-        {
-            check_schema(&schema).map_err(|why| AvroFileError::Header(why.to_owned()))?;
-        }
-        file.rewind()?;
+        let header = read_header_info(BufReader::new(file)).map_err(|it| invalid(it.into()))?;
+        let codec = header.compression().map_err(|it| invalid(it.into()))?;
+        let schema = header.writer_schema().map_err(|it| invalid(it.into()))?;
+        let mut schema: Value = serde_json::from_str(&schema.json_string)
+            .map_err(|error| AvroFileError::Header(format!("its schema is not JSON: {error}")))?;
+        check_schema(&schema).map_err(|why| AvroFileError::Header(why.to_owned()))?;
 
-        let schema = builder().build(&mut file).map_err(invalid)?.schema();
-        let empty = with_uuid_strings(RecordBatch::new_empty(schema)).map_err(invalid)?;
+        unions::disable_shortcut(&mut schema);
+        let bytes = encode_header(&schema, codec, header.sync());
 
-        let mut bytes = vec![0; file.stream_position()? as usize];
-        file.rewind()?;
-        file.read_exact(&mut bytes)?;
+        let reader = builder().build(bytes.as_slice());
+        let empty = RecordBatch::new_empty(reader.map_err(invalid)?.schema());
+        let empty = with_contract_types(empty).map_err(invalid)?;
         Ok(Self {
             bytes,
+            size: header.header_len(),
             schema: empty.schema(),
         })
     }
@@ -92,7 +99,7 @@ impl AvroHeader {
 
     /// The offset of the first block.
     pub(super) fn size(&self) -> u64 {
-        self.bytes.len() as u64
+        self.size
     }
 
     /// Reads the block at the position of `file`. `None` at its end.
@@ -130,12 +137,57 @@ impl AvroHeader {
 
         match (reader.next(), reader.next()) {
             (Some(Ok(batch)), None) if batch.num_rows() == block.records as usize => {
-                with_uuid_strings(batch).map_err(|_| AvroFileError::Damaged)
+                with_contract_types(batch).map_err(|_| AvroFileError::Damaged)
             }
-            (None, _) if block.records == 0 => Ok(RecordBatch::new_empty(reader.schema())),
+            (None, _) if block.records == 0 => Ok(RecordBatch::new_empty(self.schema.clone())),
             _ => Err(AvroFileError::Damaged),
         }
     }
+}
+
+/// Converts the types that no contract has: unions and UUIDs.
+fn with_contract_types(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    with_uuid_strings(unions::flatten(batch)?)
+}
+
+fn encode_header(
+    schema: &Value,
+    codec: Option<CompressionCodec>,
+    sync: [u8; SYNC_BYTES],
+) -> Vec<u8> {
+    let codec = match codec {
+        None => "null",
+        Some(CompressionCodec::Deflate) => "deflate",
+        Some(CompressionCodec::Snappy) => "snappy",
+        Some(CompressionCodec::ZStandard) => "zstandard",
+        Some(CompressionCodec::Bzip2) => "bzip2",
+        Some(CompressionCodec::Xz) => "xz",
+    };
+    let schema = schema.to_string();
+    let metadata = [
+        [SCHEMA_METADATA_KEY, schema.as_str()],
+        [CODEC_METADATA_KEY, codec],
+    ];
+
+    let mut bytes = MAGIC.to_vec();
+    write_count(&mut bytes, metadata.len());
+    for text in metadata.into_iter().flatten() {
+        write_count(&mut bytes, text.len());
+        bytes.extend_from_slice(text.as_bytes());
+    }
+    write_count(&mut bytes, 0);
+    bytes.extend(sync);
+    bytes
+}
+
+/// Appends a zigzag varint.
+fn write_count(bytes: &mut Vec<u8>, count: usize) {
+    let mut zigzag = count << 1;
+    while zigzag >= 0x80 {
+        bytes.push((zigzag as u8) | 0x80);
+        zigzag >>= 7;
+    }
+    bytes.push(zigzag as u8);
 }
 
 /// Reads a zigzag varint that must not be negative, and appends its bytes to `raw`.

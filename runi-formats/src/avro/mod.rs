@@ -3,6 +3,7 @@
 
 mod container;
 mod limits;
+mod unions;
 
 pub use container::{AvroFileError, AvroHeader};
 

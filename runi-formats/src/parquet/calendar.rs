@@ -26,11 +26,20 @@ const GREGORIAN_START: i32 = -141_427;
 /// 1900-01-01T00:00:00Z in seconds since 1970. Both calendars agree from then on.
 const ZONES_START: i64 = -2_208_988_800;
 
+/// Why a file's timestamps cannot be rebased.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "timestamps before 1900 in Spark's legacy calendar depend on the writer's time zone, which the \
+     file does not name; rewrite it in that zone with Spark 3.2 or later, in the rebase mode \
+     `CORRECTED`"
+)]
+struct UnknownWriterZone;
+
 /// The columns of a file that may have values in the legacy calendar.
 #[derive(Debug, Clone, Default)]
 pub struct LegacyCalendar {
-    /// The writer's time zone. Spark records it since version 3.2; UTC is assumed before.
-    zone: Tz,
+    /// The writer's time zone. Spark records it since version 3.2.
+    zone: Option<Tz>,
     /// For each such top-level column, which of its leaves need a rebase.
     columns: HashMap<String, Vec<bool>>,
 }
@@ -65,10 +74,7 @@ impl LegacyCalendar {
         columns.retain(|_, leaves| leaves.contains(&true));
 
         let zone = find("timeZone").and_then(|name| name.parse().ok());
-        Self {
-            zone: zone.unwrap_or_default(),
-            columns,
-        }
+        Self { zone, columns }
     }
 
     /// Whether a top-level column may change, so that its statistics do not describe its values.
@@ -79,7 +85,8 @@ impl LegacyCalendar {
     /// Converts whole top-level columns of the file to the proleptic Gregorian calendar.
     ///
     /// # Errors
-    /// If Arrow cannot build a column.
+    /// [`ArrowError::ExternalError`] if a timestamp depends on a time zone that the file does not
+    /// name, and another error if Arrow cannot build a column.
     pub fn rebase(&self, batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
         if self.columns.is_empty() {
             return Ok(batch);
@@ -113,34 +120,38 @@ impl LegacyCalendar {
                 let per_second = ticks_per_second(*unit);
                 let rebase = |ticks: i64| {
                     let seconds = ticks.div_euclid(per_second);
-                    let shift = self.rebase_seconds(seconds).unwrap_or(seconds) - seconds;
-                    ticks.saturating_add(shift * per_second)
+                    if seconds >= ZONES_START {
+                        return Ok(ticks);
+                    }
+                    let Some(zone) = self.zone else {
+                        return Err(ArrowError::ExternalError(Box::new(UnknownWriterZone)));
+                    };
+
+                    let shift = rebase_seconds(seconds, zone).unwrap_or(seconds) - seconds;
+                    Ok(ticks.saturating_add(shift * per_second))
                 };
 
                 let ticks = cast(column, &DataType::Int64)?;
                 let ticks = ticks.as_primitive::<Int64Type>();
-                cast(&ticks.unary::<_, Int64Type>(rebase), ty)
+                cast(&ticks.try_unary::<_, Int64Type, ArrowError>(rebase)?, ty)
             }
             _ => Ok(Arc::clone(column)),
         }
     }
+}
 
-    /// The instant with the same local date and time. `None` if it needs no change.
-    fn rebase_seconds(&self, seconds: i64) -> Option<i64> {
-        const DAY: i64 = 86_400;
-        if seconds >= ZONES_START {
-            return None;
-        }
+/// The instant with the same local date and time as one before 1900. `None` if there is none.
+fn rebase_seconds(seconds: i64, zone: Tz) -> Option<i64> {
+    const DAY: i64 = 86_400;
 
-        // Before 1900, `java.util.TimeZone` applies the latest standard offset of a zone.
-        let latest = self.zone.offset_from_utc_datetime(&NaiveDateTime::MAX);
-        let local = seconds.checked_add(latest.base_utc_offset().num_seconds())?;
+    // Before 1900, `java.util.TimeZone` applies the latest standard offset of a zone.
+    let latest = zone.offset_from_utc_datetime(&NaiveDateTime::MAX);
+    let local = seconds.checked_add(latest.base_utc_offset().num_seconds())?;
 
-        let days = rebase_days(local.div_euclid(DAY).try_into().ok()?);
-        let local = DateTime::from_timestamp(i64::from(days) * DAY + local.rem_euclid(DAY), 0)?;
-        let instant = self.zone.from_local_datetime(&local.naive_utc());
-        Some(instant.earliest()?.timestamp())
-    }
+    let days = rebase_days(local.div_euclid(DAY).try_into().ok()?);
+    let local = DateTime::from_timestamp(i64::from(days) * DAY + local.rem_euclid(DAY), 0)?;
+    let instant = zone.from_local_datetime(&local.naive_utc());
+    Some(instant.earliest()?.timestamp())
 }
 
 fn ticks_per_second(unit: TimeUnit) -> i64 {
@@ -222,15 +233,11 @@ mod tests {
 
     #[test]
     fn instants_keep_their_local_time() {
-        let calendar = LegacyCalendar {
-            zone: Tz::America__Los_Angeles,
-            ..LegacyCalendar::default()
-        };
+        let zone = Tz::America__Los_Angeles;
         let instant = |text| DateTime::parse_from_rfc3339(text).unwrap().timestamp();
 
         // The local mean time of Los Angeles is 7:52:58 behind UTC.
-        let rebased = calendar.rebase_seconds(instant("1800-01-01T00:00:00-08:00"));
+        let rebased = rebase_seconds(instant("1800-01-01T00:00:00-08:00"), zone);
         assert_eq!(rebased, Some(instant("1800-01-01T07:52:58Z")));
-        assert_eq!(calendar.rebase_seconds(0), None);
     }
 }

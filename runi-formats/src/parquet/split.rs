@@ -8,6 +8,7 @@ use crate::typed::{BatchLayout, guarded};
 use arrow::array::{BooleanBufferBuilder, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Schema;
+use arrow::error::ArrowError;
 use bytes::Bytes;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -275,7 +276,14 @@ impl ColumnReader {
             self.source = None;
         }
         let rebased = split.file.calendar.rebase(batch);
-        rebased.map(Some).map_err(|_| split.damaged())
+        rebased.map(Some).map_err(|error| match error {
+            ArrowError::ExternalError(cause) => StorageError::BadInput {
+                source_name: split.file.typed.source.to_string(),
+                file: split.file_name().to_string(),
+                message: format!("cannot be read: {cause}"),
+            },
+            _ => split.damaged(),
+        })
     }
 }
 

@@ -31,8 +31,8 @@ mod warehouse;
 mod workspace;
 
 pub use report::{
-    BlockingCause, DbtFinding, DbtImport, DbtResourceKind, FindingEffect, ImportedResource,
-    WarehouseTable,
+    BlockingCause, DbtFinding, DbtImport, DbtRelation, DbtResourceKind, FindingEffect,
+    ImportedResource, WarehouseTable,
 };
 pub use warehouse::CONNECTION;
 

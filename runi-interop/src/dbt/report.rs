@@ -12,6 +12,9 @@ use std::fmt;
 pub struct DbtImport {
     pub dialect: DbtDialect,
     pub imported: Vec<ImportedResource>,
+    /// Everything that dbt builds, whether or not it was imported.
+    #[serde(skip)]
+    pub relations: Vec<DbtRelation>,
     /// The findings, sorted by effect, file and line.
     pub findings: Vec<DbtFinding>,
     /// Why models were not imported. The cause that blocks most models comes first.
@@ -51,13 +54,16 @@ pub struct ImportedResource {
     pub path: String,
     /// The dataset of a model, a seed or a snapshot.
     pub dataset: Option<String>,
-    /// The table that dbt has built for this dataset. `None` for an ephemeral model, and if the
-    /// catalog lacks the table.
-    #[serde(skip)]
+}
+
+/// A model, a seed or a snapshot for which dbt builds a table or a view.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DbtRelation {
+    pub kind: DbtResourceKind,
+    /// The name of the dataset that replaces it in the workspace.
+    pub dataset: String,
+    /// `None` if the catalog lacks the table.
     pub warehouse_table: Option<WarehouseTable>,
-    /// Whether dbt builds no table for it.
-    #[serde(skip)]
-    pub is_ephemeral: bool,
 }
 
 /// A table or a view in dbt's warehouse.

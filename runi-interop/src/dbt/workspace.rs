@@ -6,13 +6,14 @@ use super::build::{BuiltResource, ResourceBuilder};
 use super::manifest::UnitTest;
 use super::project::{DbtProject, DbtResource, ONE_ROW};
 use super::report::{
-    BlockingCause, DbtFindings, DbtImport, DbtResourceKind, FindingEffect, ImportRejection,
-    ImportedResource,
+    BlockingCause, DbtFindings, DbtImport, DbtRelation, DbtResourceKind, FindingEffect,
+    ImportRejection, ImportedResource,
 };
 use super::warehouse::CONNECTION;
 use crate::ImportError;
 use crate::text::one_line;
 use runi_lang::syntax::{FileKind, fmt, write};
+use runi_lang::workspace::manifest::initial_text;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::name::{MANIFEST, slug};
@@ -120,10 +121,30 @@ impl<'p> ResourceBuilder<'p> {
         DbtImport {
             dialect: self.project.dialect,
             imported,
+            relations: self.relations(),
             causes: self.causes(),
             findings: self.findings.0.into_iter().collect(),
             files,
         }
+    }
+
+    fn relations(&self) -> Vec<DbtRelation> {
+        let is_built_by_dbt = |resource: &&DbtResource| {
+            let is_dataset = matches!(
+                resource.kind,
+                DbtResourceKind::Model | DbtResourceKind::Seed | DbtResourceKind::Snapshot
+            );
+            is_dataset && resource.node.text_setting("materialized") != Some("ephemeral")
+        };
+
+        let resources = self.project.resources.iter().filter(is_built_by_dbt);
+        resources
+            .map(|resource| DbtRelation {
+                kind: resource.kind,
+                dataset: resource.id.clone(),
+                warehouse_table: self.project.warehouse_table(resource),
+            })
+            .collect()
     }
 
     /// A resource, its unit tests, and the tests that have become its rules.
@@ -138,8 +159,6 @@ impl<'p> ResourceBuilder<'p> {
             name: name.to_owned(),
             path,
             dataset: None,
-            warehouse_table: None,
-            is_ephemeral: resource.node.text_setting("materialized") == Some("ephemeral"),
         };
 
         let (kind, name) = (resource.kind, &resource.name);
@@ -148,7 +167,6 @@ impl<'p> ResourceBuilder<'p> {
             DbtResourceKind::Test => item(kind, name, feature_path(resource)),
             _ => ImportedResource {
                 dataset: Some(resource.id.clone()),
-                warehouse_table: self.project.warehouse_table(resource),
                 ..item(kind, name, feature_path(resource))
             },
         }];
@@ -295,10 +313,7 @@ impl<'p> ResourceBuilder<'p> {
     fn manifest(&self) -> String {
         let name = Some(slug(&crate::names::ascii_name(&self.project.name)))
             .filter(|name| !name.is_empty());
-        let mut manifest = format!(
-            "[workspace]\nname = \"{}\"\n",
-            name.as_deref().unwrap_or("imported")
-        );
+        let mut manifest = initial_text(name.as_deref().unwrap_or("imported"));
 
         if let Some(url) = self.project.connection_url() {
             manifest += &format!(

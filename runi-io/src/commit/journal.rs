@@ -70,6 +70,23 @@ pub struct RecoveredCommits {
     pub unfinished: Vec<UnfinishedCommit>,
 }
 
+impl RecoveredCommits {
+    /// Whether another writer changed an output of these runs. Nothing may run then, because it would
+    /// overwrite that change before it is reviewed.
+    #[must_use]
+    pub fn blocks_runs(&self) -> bool {
+        let mut outputs = self.conflicts.iter();
+        outputs.any(|(_, output)| matches!(output.reason, NotWritten::Conflict { .. }))
+    }
+
+    /// Whether these runs lost an output for any reason. This fails a command that otherwise
+    /// succeeds.
+    #[must_use]
+    pub fn has_lost_outputs(&self) -> bool {
+        !self.conflicts.is_empty()
+    }
+}
+
 /// Whose journals are recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RecoveryScope {
@@ -305,13 +322,13 @@ fn read_journal(
             let why = if is_sealed || error.is_data() {
                 format!(
                     "another version of Runi wrote this commit journal ({error}); run that \
-                     version once to complete the commit, or delete the journal to keep the \
-                     outputs as they are"
+                     version once to complete the commit, and keep the journal, because its \
+                     unpublished rows can be lost without it"
                 )
             } else {
                 format!(
                     "this commit journal is damaged ({error}), so some outputs of its run may \
-                     not be published; delete the journal to keep the outputs as they are"
+                     not be published; to abandon the commit, see `runi explain E0812`"
                 )
             };
             return Err(StorageError::io("read", path)(io::Error::new(

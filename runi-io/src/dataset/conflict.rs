@@ -53,6 +53,12 @@ pub enum StateConflict {
     MaskUndone { column: String },
 
     #[error(
+        "`[lineage] records` or `metadata=` has changed, so new files would have other columns \
+         than the stored ones"
+    )]
+    MetadataColumnsChanged,
+
+    #[error(
         "rows were erased from it, and it was changed or restored since, so this run could load \
          them again"
     )]
@@ -111,6 +117,15 @@ pub enum StateConflict {
 
     #[error("it belongs to the workspace `{workspace}`, whose rows this run would overwrite")]
     OtherOwner { workspace: String },
+
+    #[error("another tool has written its rows, and this run would overwrite them")]
+    ForeignRows,
+
+    #[error(
+        "this run would overwrite it and drop {}, which another tool has written",
+        quoted(columns)
+    )]
+    ForeignColumns { columns: Vec<String> },
 
     #[error(
         "the scenario builds on its previous output, in which {first} was computed before an \
@@ -245,6 +260,7 @@ impl StateConflict {
             | Self::MaskAdded { .. }
             | Self::MaskChanged { .. }
             | Self::MaskUndone { .. }
+            | Self::MetadataColumnsChanged
             | Self::MaskKeyChanged { .. } => LAYOUT_CHANGED.id,
             Self::StateLost
             | Self::ConcurrentRun
@@ -259,6 +275,8 @@ impl StateConflict {
             | Self::IntervalSkipped { .. }
             | Self::PreviousOutdated { .. }
             | Self::OtherOwner { .. }
+            | Self::ForeignRows
+            | Self::ForeignColumns { .. }
             | Self::NewWriter { .. }
             | Self::UnknownWriter
             | Self::Diverged
@@ -333,6 +351,10 @@ impl StateConflict {
             Self::MaskUndone { .. } => format!(
                 "{refresh}; `--adopt` keeps the rows instead, along with their privacy labels"
             ),
+            Self::MetadataColumnsChanged => format!(
+                "undo the change, or keep the files with {adopt} if their readers match columns \
+                 by name; if the sources still have all of its rows, {refresh}"
+            ),
             Self::ErasureUndone => {
                 format!("once the sources no longer have these rows, continue with {adopt}")
             }
@@ -377,6 +399,10 @@ impl StateConflict {
             Self::OtherOwner { .. } => format!(
                 "give the sink another location; if that was the earlier name of this workspace, \
                  take it over with {adopt}"
+            ),
+            Self::ForeignRows | Self::ForeignColumns { .. } => format!(
+                "to keep this data, give the sink a `mode=` such as `append`, or another location; \
+                 to overwrite it, use {adopt}"
             ),
             Self::PreviousOutdated { .. } => {
                 format!("{refresh}; if the order of the intervals does not matter, use {adopt}")

@@ -18,6 +18,9 @@ pub struct DatasetLayout {
     /// How the rows are encoded. A reader with another format cannot tell the columns apart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<RecordFormat>,
+    /// The metadata columns of each file. Empty for a table, which adds and omits them as needed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub file_metadata: Vec<String>,
 }
 
 /// One column of a [`DatasetLayout`].
@@ -181,7 +184,7 @@ impl DatasetLayout {
     /// types, because only the connector knows what its storage can widen.
     ///
     /// # Errors
-    /// If the key is narrower, or a mask or its key differs.
+    /// If the key is narrower, or a mask, its key or the metadata columns of files differ.
     pub fn check_compatible(&self, planned: &Self) -> Result<(), StateConflict> {
         StateConflict::reject_all(self.conflicts(planned))
     }
@@ -208,6 +211,10 @@ impl DatasetLayout {
             }
         }
 
+        let are_known = !self.columns.is_empty() && !planned.columns.is_empty();
+        if are_known && self.file_metadata != planned.file_metadata {
+            conflicts.push(StateConflict::MetadataColumnsChanged);
+        }
         conflicts
     }
 

@@ -7,6 +7,7 @@
 //! | The target is empty. | forgets all loads | the same |
 //! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint |
 //! | A key, its types or a mask differs. | the conflicts of the layout | accepts all but a narrower key |
+//! | The metadata columns of files differ. | `MetadataColumnsChanged` | keeps the files |
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
 //! | A reload would undo an erasure. | `ErasureUndone` | forgets the erasure |
 //! | Only the slug of the scenario differs. | continues its loads | the same |

@@ -84,6 +84,10 @@ pub struct DatasetSpec {
     /// [`data_version`](super::DatasetState::data_version) with other values in some columns. The
     /// mode is then an overwrite, and the rows bring their own [`LOAD_COLUMN`](super::LOAD_COLUMN).
     pub rewrites: Option<Fingerprint>,
+    /// Whether an anonymous sink writes back the rows that an erasure has left. Only planning needs
+    /// this.
+    #[serde(skip)]
+    pub is_erasure: bool,
 }
 
 impl DatasetSpec {
@@ -137,6 +141,7 @@ impl DatasetSpec {
             deletes: DeletePolicy::UNRESTRICTED,
             resolution: Resolution::Strict,
             rewrites: None,
+            is_erasure: false,
         }
     }
 

@@ -228,8 +228,7 @@ fn layout(columns: &[&str], key: &[&str]) -> DatasetLayout {
     DatasetLayout {
         columns: columns.iter().map(|name| column(name)).collect(),
         key: names(key),
-        partition: Vec::new(),
-        format: None,
+        ..DatasetLayout::default()
     }
 }
 

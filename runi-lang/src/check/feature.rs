@@ -374,6 +374,7 @@ fn build_pipeline(
             .filter_map(|step| Some((step.view().to_owned(), step.resources.as_ref()?.value)))
             .collect(),
         slug: checker.facts.slug,
+        part_of: checker.facts.part_of,
         layer: checker.facts.layer,
         domain: checker.facts.domain,
         labels: checker.facts.labels,

@@ -91,6 +91,21 @@ impl FileSet {
         }
     }
 
+    /// The tables with this name in all schemas of a database.
+    pub(super) fn in_any_schema(database: &str, table: &str) -> Self {
+        let prefix = fold_case(&format!("{database}/"));
+        let suffix = fold_case(&format!(".{table}"));
+
+        let mut pattern: Vec<GlobToken> = prefix.chars().map(GlobToken::Char).collect();
+        pattern.push(GlobToken::Star);
+        pattern.extend(suffix.chars().map(GlobToken::Char));
+        Self {
+            patterns: vec![pattern],
+            format: None,
+            path: None,
+        }
+    }
+
     pub(super) fn is_path(&self) -> bool {
         self.path.is_some()
     }

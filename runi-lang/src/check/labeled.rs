@@ -1,8 +1,8 @@
 //! Finds the sinks and sources whose labeled data a source may read.
 //!
 //! The same rows can be reached through several paths: a glob, a directory, a file of a Delta
-//! table, a link, or different case on a case-insensitive file system. Labels must be found through
-//! all of them.
+//! table, a link, different case on a case-insensitive file system, or another spelling of an
+//! address. Labels must be found through all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::file_set::{FileSet, fold_case};
@@ -13,7 +13,7 @@ use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
 use runi_model::ir::{
-    DataLocation, RecordFormat, SourceColumnMatch, UpstreamSink, path_in_location,
+    AdbcUrl, DataLocation, RecordFormat, SourceColumnMatch, UpstreamSink, path_in_location,
 };
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub(crate) const RAW_RECORD: &str = "record";
 /// Resolves symbolic links.
 pub trait LinkResolver {
     /// The path without links, relative to the workspace if it is inside. A path that does not
-    /// exist is returned unchanged.
+    /// exist is returned unchanged, and an address in its canonical form.
     fn resolve(&self, path: &str) -> String;
     /// The linked files below a directory, each with its path there and its target. Linked
     /// directories are not entered, because sources do not enter them either.
@@ -169,6 +169,13 @@ impl<'f> LabeledSinks<'f> {
         );
         if is_glob(source.files()) {
             self.add_matching(source.files(), source.format, &mut found);
+        }
+        if let Some((_, tables)) = tables_in_any_schema(source, self.links) {
+            for (path, sinks) in &self.by_path {
+                if tables.overlaps(&FileSet::path(path)) {
+                    found.extend(sinks);
+                }
+            }
         }
 
         if !self.by_pattern.is_empty() {
@@ -481,7 +488,25 @@ fn file_sets(source: &EndpointFacts, links: &dyn LinkResolver) -> Vec<(String, F
         sets.extend(linked.map(|(_, target)| of_path(&target)));
         sets.push((fold_case(&base), glob));
     }
+    sets.extend(tables_in_any_schema(source, links));
     sets
+}
+
+/// The database of an ADBC source without a schema, and the tables that it may read there. Only the
+/// server knows the default schema.
+fn tables_in_any_schema(
+    source: &EndpointFacts,
+    links: &dyn LinkResolver,
+) -> Option<(String, FileSet)> {
+    let address = source.files();
+    let (_, table) = address.rsplit_once('/')?;
+    if !address.starts_with(AdbcUrl::PREFIX) || table.contains('.') {
+        return None;
+    }
+
+    let resolved = links.resolve(address);
+    let (database, _) = resolved.rsplit_once('/')?;
+    Some((fold_case(database), FileSet::in_any_schema(database, table)))
 }
 
 /// The directory in which a glob starts, without links, and the glob from there.

@@ -140,26 +140,36 @@ pub(super) fn effective_arguments<'a>(
         defaults::add_default_location(&mut values, environment, dataset);
     }
     if let Some(suffix) = args.text(SinkTag::LOCATION_SUFFIX) {
-        values.remove(SinkTag::LOCATION_SUFFIX);
-        add_location_suffix(&mut values, suffix);
+        // An override of the type has removed it.
+        values.insert(SinkTag::LOCATION_SUFFIX, (suffix.into(), None));
     }
     values
 }
 
-/// Appends `suffix` to the name of a table, or else to that of a file, before its extensions. A
-/// topic keeps its name.
-fn add_location_suffix(arguments: &mut EffectiveArguments<'_>, suffix: &str) {
-    if let Some((table, _)) = arguments.get_mut("table") {
-        table.to_mut().push_str(suffix);
-    } else if let Some((path, _)) = arguments.get_mut("path") {
-        let trimmed = path.trim_end_matches('/');
+/// The value of the argument `key` with the [location suffix](SinkTag::LOCATION_SUFFIX), if there
+/// is one. It follows the name of a table, or else that of a file, and a topic keeps its name. The
+/// variables of `value` must be replaced, because they may contain the extensions of the file.
+fn with_location_suffix(
+    arguments: &EffectiveArguments<'_>,
+    key: &str,
+    mut value: String,
+) -> String {
+    let Some((suffix, _)) = arguments.get(SinkTag::LOCATION_SUFFIX) else {
+        return value;
+    };
+
+    if key == "table" {
+        value.push_str(suffix);
+    } else if key == "path" && !arguments.contains_key("table") {
+        let trimmed = value.trim_end_matches('/');
         let file = trimmed.rsplit('/').next().unwrap_or_default();
         let name = file.trim_start_matches('.');
         let extensions = name.find('.').map_or(0, |dot| name.len() - dot);
 
         let end_of_stem = trimmed.len() - extensions;
-        path.to_mut().insert_str(end_of_stem, suffix);
+        value.insert_str(end_of_stem, suffix);
     }
+    value
 }
 
 /// Whether an argument of the type `ty` describes where or how rows are stored, so that a reader
@@ -189,9 +199,9 @@ pub(super) fn effective_path(
     has_interval: bool,
 ) -> Option<String> {
     let value = |key: &str| {
-        arguments
-            .get(key)
-            .and_then(|(text, _)| interpolate(text, vars, has_interval).ok())
+        let (text, _) = arguments.get(key)?;
+        let text = interpolate(text, vars, has_interval).ok()?;
+        Some(with_location_suffix(arguments, key, text))
     };
 
     let of_plugin = value("type").filter(|ty| {
@@ -381,7 +391,7 @@ pub(crate) fn resolve_endpoint(
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
-    let (values, is_valid) = interpolate_arguments(ctx, written, &tag);
+    let (values, is_valid) = interpolate_arguments(ctx, &written, &tag);
     let is_unbounded = has_unbounded_type(args);
 
     let mut arguments = EndpointArguments {
@@ -475,17 +485,21 @@ pub(crate) fn resolve_endpoint(
 /// Replaces the variables in the arguments. Also returns whether all of them are defined.
 fn interpolate_arguments(
     ctx: &CheckContext<'_>,
-    written: EffectiveArguments<'_>,
+    written: &EffectiveArguments<'_>,
     tag: &DiagnosticSpan,
 ) -> (BTreeMap<String, EndpointArgument>, bool) {
     let mut values = BTreeMap::new();
     let mut is_valid = true;
 
-    for (key, (text, range)) in written {
+    for (&key, (text, range)) in written {
+        if key == SinkTag::LOCATION_SUFFIX {
+            continue;
+        }
+
         let mut argument = EndpointArgument {
             span: range.map_or_else(|| tag.clone(), |range| ctx.span(range)),
             is_from_environment: range.is_none() || text.starts_with("${"),
-            text: text.into_owned(),
+            text: text.to_string(),
         };
         if argument.text.contains('$') {
             match ctx.interpolate(&argument.text, &argument.span) {
@@ -493,6 +507,7 @@ fn interpolate_arguments(
                 None => is_valid = false,
             }
         }
+        argument.text = with_location_suffix(written, key, argument.text);
         values.insert(key.to_owned(), argument);
     }
 

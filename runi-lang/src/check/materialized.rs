@@ -78,6 +78,13 @@ pub(super) fn complete_part(part: &mut Pipeline, whole: &Pipeline) {
     part.goldens.clone_from(&whole.goldens);
     part.synthetic.clone_from(&whole.synthetic);
 
+    let is_step = |name: &str| whole.sources().all(|(source, _)| source.name != name);
+    for node in &mut part.nodes {
+        if let NodeKind::Source(source) = &mut node.kind {
+            source.is_materialized_step = is_step(&node.name);
+        }
+    }
+
     // Duplicates that a step has caused still fail the run, although they now come from a source.
     if part.slug == whole.slug {
         for (sink, uncut) in part.sinks.iter_mut().zip(&whole.sinks) {

@@ -410,10 +410,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             ViewKind::Source,
         );
 
-        let column = if let Some(SinceArgument::Column(column)) = &endpoint.since {
-            Some(column)
-        } else {
-            None
+        let column = match &endpoint.since {
+            Some(SinceArgument::Column(column)) => Some(column),
+            _ => None,
         };
         // Without a location, the scenario has an error. It still needs the node, because ids are
         // indexes.
@@ -432,6 +431,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             }),
             previous: endpoint.previous,
             disables_pushdown: endpoint.disables_pushdown,
+            is_materialized_step: false,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
             lookahead: Lookahead::None,

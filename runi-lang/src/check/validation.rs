@@ -42,6 +42,7 @@ pub fn validation(
             has_inferred_contract: false,
             // The point is to check the values, and not what the file claims about them.
             disables_pushdown: true,
+            is_materialized_step: false,
             is_confined_to_interval: false,
             time_columns: Vec::new(),
             lookahead: Lookahead::None,

@@ -17,7 +17,7 @@ use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::sinks::cannot_materialize;
 use runi_model::ir::ResourceRequest;
 use runi_model::name::{dataset_name, slug, snake_case};
-use runi_model::sql::table_names;
+use runi_model::sql::{counted_views, table_names};
 use std::collections::BTreeSet;
 
 /// The arguments of a sink that cannot change which rows its readers get.
@@ -255,11 +255,8 @@ impl<'s> Cut<'s> {
 
     /// The views whose rows an assertion counts, as in `rows(view)`.
     fn counted_views(&self, sql: &SpannedSql) -> Vec<usize> {
-        let calls = sql.text.split('(').skip(1);
-        calls
-            .filter_map(|call| call.split_once(')'))
-            .filter_map(|(name, _)| self.find(name.trim().trim_matches(['"', '\''])))
-            .collect()
+        let names = counted_views(&sql.text);
+        names.iter().filter_map(|name| self.find(name)).collect()
     }
 
     /// A view and all that it is computed from, up to materialized steps.

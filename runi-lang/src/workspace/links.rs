@@ -175,9 +175,9 @@ impl LinkResolver for DiskLinks {
     }
 
     fn resolve(&self, path: &str) -> String {
-        // Like a link, a driver is another way to the same rows.
-        let native = runi_model::ir::native_address(path);
-        let path = native.as_deref().unwrap_or(path);
+        // Like a link, another spelling of an address leads to the same rows.
+        let canonical = runi_model::ir::canonical_address(path);
+        let path = canonical.as_deref().unwrap_or(path);
 
         match &self.root {
             Some(root) => Self::display_path(root, &self.follow(&root.join(path))),

@@ -73,7 +73,10 @@ use std::sync::Arc;
 pub enum OpenError {
     #[error("there is no `Runi.toml` in `{}` or its parent directories", .0.display())]
     NotAWorkspace(PathBuf),
-    #[error("`Runi.toml` has no environment `{name}`; it has {}", known.join(", "))]
+    #[error(
+        "`Runi.toml` has no environment `{name}`; it has {}",
+        runi_model::text::quoted(known)
+    )]
     UnknownEnvironment { name: String, known: Vec<String> },
     #[error("there is no variable `{name}`")]
     UnknownVariable { name: String, known: Vec<String> },

@@ -53,14 +53,8 @@ impl Workspace {
             return pipelines;
         }
 
-        let is_uncut = |slug: &String| uncut.iter().any(|(_, facts)| facts.slug == *slug);
-        let parts: BTreeSet<&String> = self
-            .scenarios()
-            .filter(|(_, facts)| facts.part_of.as_ref().is_some_and(is_uncut))
-            .map(|(_, facts)| &facts.slug)
-            .collect();
-
-        pipelines.retain(|pipeline| !parts.contains(&pipeline.slug));
+        let is_uncut = |slug: &str| uncut.iter().any(|(_, facts)| facts.slug == slug);
+        pipelines.retain(|pipeline| !is_uncut(pipeline.written_slug()));
         pipelines.extend(self.build_as(engine, &uncut, ScenarioForm::Uncut));
         pipelines
     }

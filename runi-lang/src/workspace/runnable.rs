@@ -16,7 +16,7 @@ use runi_model::diagnostics::workspace::{
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The selected scenarios, and the errors that prevent them from running.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub struct RunnableScenarios {
     /// The titles of selected scenarios that contain only narration, so that there is nothing to
     /// run.
     pub drafts: Vec<String>,
+    /// The result of [`Self::missing_requirements`], by the slug of the pipeline.
+    missing_by_slug: BTreeMap<String, Vec<String>>,
 }
 
 impl RunnableScenarios {
@@ -42,13 +44,10 @@ impl RunnableScenarios {
     /// Empty if other errors prevent it from running.
     #[must_use]
     pub fn missing_requirements(&self, pipeline: &Pipeline) -> Vec<String> {
-        let errors = self
-            .errors
-            .iter()
-            .filter(|error| error.span.path == pipeline.origin.path && is_missing(error));
-        errors
-            .map(|error| format!("{}: {}", error.code, error.message))
-            .collect()
+        self.missing_by_slug
+            .get(&pipeline.slug)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
@@ -99,7 +98,8 @@ impl Workspace {
     /// An error in another team's feature does not stop a valid scenario. Only errors in files that
     /// the selection uses count: its features, the contracts, steps and sinks that they use directly
     /// or indirectly, and its herds. An error that can hide which data is sensitive always counts.
-    /// So does an unused override of the environment, if it may be meant for a selected scenario.
+    /// So does an unused override of the environment, if it may be meant for a selected scenario. A
+    /// missing file or secret counts only if a selected scenario needs it.
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
@@ -169,12 +169,17 @@ impl Workspace {
         let used_files =
             (scope == ErrorScope::UsedFiles && is_complete).then(|| self.used_files(&features));
         let has_other_labels = LazyCell::new(|| self.may_have_labels_outside(&features, report));
+        let is_needed = |error: &Diagnostic| {
+            selected
+                .iter()
+                .any(|(path, facts)| self.concerns(error, path, facts))
+        };
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {
                 let mut labels = diagnostic.labels.iter();
-                // The selection does not need the inputs and secrets of its writers.
-                let path = diagnostic.span.path.as_str();
-                used_files.contains(path) && (!is_missing(diagnostic) || features.contains(path))
+                // The selection does not need the inputs and secrets of other scenarios.
+                used_files.contains(diagnostic.span.path.as_str())
+                    && (!is_missing(diagnostic) || is_needed(diagnostic))
                     || can_hide_labels(diagnostic) && *has_other_labels
                     || labels.any(|label| features.contains(label.span.path.as_str()))
             })
@@ -197,11 +202,49 @@ impl Workspace {
         errors.extend(self.override_errors(selected, scope));
 
         RunnableScenarios {
+            missing_by_slug: self.missing_by_slug(selected, &errors),
             pipelines,
             errors,
             is_complete,
             drafts,
         }
+    }
+
+    /// Whether the error is in the scenario's file, and not inside another of its scenarios.
+    fn concerns(&self, error: &Diagnostic, path: &str, facts: &ScenarioFacts) -> bool {
+        if error.span.path != path {
+            return false;
+        }
+        let (Some(range), Some(feature)) = (error.span.text_range(), self.feature(path)) else {
+            return true;
+        };
+
+        let slug = facts.part_of.as_ref().unwrap_or(&facts.slug);
+        feature
+            .scenarios
+            .iter()
+            .filter(|scenario| scenario.range.contains_range(range))
+            .all(|scenario| runi_model::name::slug(&scenario.name.value) == *slug)
+    }
+
+    fn missing_by_slug(
+        &self,
+        selected: &[(&str, &ScenarioFacts)],
+        errors: &[Diagnostic],
+    ) -> BTreeMap<String, Vec<String>> {
+        let mut messages = BTreeMap::<String, Vec<String>>::new();
+        for error in errors.iter().filter(|error| is_missing(error)) {
+            for (path, facts) in selected {
+                if self.concerns(error, path, facts) {
+                    let message = format!("{}: {}", error.code, error.message);
+                    messages
+                        .entry(facts.slug.clone())
+                        .or_default()
+                        .push(message);
+                }
+            }
+        }
+        messages
     }
 
     /// The warnings about unused overrides that prevent the selection from running, as errors.

@@ -176,12 +176,7 @@ impl Workspace {
         };
 
         let Some(environment) = reading.manifest.environments.get(&self.environment_name) else {
-            let known = reading
-                .manifest
-                .environments
-                .keys()
-                .map(|name| format!("`{name}`"))
-                .collect();
+            let known = reading.manifest.environments.keys().cloned().collect();
             return Err(OpenError::UnknownEnvironment {
                 name: self.environment_name.clone(),
                 known,

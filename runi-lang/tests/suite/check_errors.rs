@@ -558,3 +558,16 @@ fn all_slices_of_a_run_fit_into_the_quotas_together() {
         );
     }
 }
+
+#[test]
+fn the_name_of_a_warehouse_suggests_adbc() {
+    for (ty, code) in [("bigquery", "E0111"), ("databricks", "E0110")] {
+        let report = check_lines(&format!("  @source(type={ty}, contract=C) as other"));
+        let problem = report.diagnostics.iter().find(|it| it.code == code);
+
+        let help = problem
+            .and_then(|it| it.help.as_deref())
+            .unwrap_or_default();
+        assert!(help.contains("type=adbc"), "{}", shown(&report));
+    }
+}

@@ -546,3 +546,70 @@ fn links_are_followed() {
     );
     assert_eq!(check(csv, "type=csv, path=\"data/q*.csv\"", ""), 0);
 }
+
+/// Whether a source at `unlabeled` loses the labels of a source at `labeled`. Each is the URL of a
+/// file, or that of a database followed by a space and a table.
+fn shares_labels(labeled: &str, unlabeled: &str) -> bool {
+    let mut manifest = String::new();
+    let mut features = "Feature: F\n".to_owned();
+    for (name, location, contract) in [("a", labeled, "Person"), ("b", unlabeled, "Open")] {
+        let source = match location.split_once(' ') {
+            Some((url, table)) => {
+                manifest += &format!("[env.dev.connections.{name}]\nurl = \"{url}\"\n");
+                let ty = if url.starts_with("adbc") {
+                    "adbc"
+                } else {
+                    "postgres"
+                };
+                format!("type={ty}, connection={name}, table=\"{table}\"")
+            }
+            None => format!("type=csv, path=\"{location}\""),
+        };
+        features += &format!(
+            "\nScenario: Copy {name}\n  @source({source}, contract={contract}) as rows\n  \
+             @sink(type=json, path=\"out/{name}.jsonl\", contract={contract})\n"
+        );
+    }
+
+    let files = [
+        ("contracts/c.contract", CONTRACTS),
+        ("features/f.dsl", features.as_str()),
+        ("Runi.toml", manifest.as_str()),
+    ];
+    !lost_labels(check(&files).1).is_empty()
+}
+
+#[test]
+fn labels_follow_the_spellings_of_an_address() {
+    for (one, other) in [
+        ("https://a.com/x/r.csv", "https://A.com.:443/x/%72.csv"),
+        ("https://a.com/x/r.csv", "http://a.com/y/../x/r.csv#top"),
+        ("s3://lake/r.csv", "s3a://lake/r.csv"),
+        (
+            "az://lake/r.csv",
+            "abfss://lake@a.dfs.core.windows.net/r.csv",
+        ),
+        (
+            "postgres://localhost/crm t",
+            "postgresql://ann@127.0.0.1:5432/%63rm public.t",
+        ),
+        ("postgres://db/crm sales.t", "adbc+postgresql://db/crm t"),
+        (
+            "adbc+flightsql://db:443 sales.t",
+            "adbc+flightsql+grpc://ann@DB T",
+        ),
+        ("adbc+mysql://db/shop t", "adbc+mysql://db/crm shop.t"),
+    ] {
+        assert!(shares_labels(one, other), "{other}");
+        assert!(shares_labels(other, one), "{one}");
+    }
+
+    for (one, other) in [
+        ("https://a.com/r.csv", "https://a.com:8443/r.csv"),
+        ("s3://lake/r.csv", "s3://lake/%72.csv"),
+        ("postgres://db/crm t", "postgres://db:5433/crm t"),
+        ("adbc+flightsql://db sales.t", "adbc+flightsql://db hr.t"),
+    ] {
+        assert!(!shares_labels(one, other), "{other}");
+    }
+}

@@ -147,6 +147,33 @@ path = \"rejected/rows.jsonl.gz\"
 }
 
 #[test]
+fn the_suffix_of_a_quarantine_precedes_the_extension_in_a_variable() {
+    let manifest = "[vars]\nrejected = \"dlq/rows.jsonl\"\n";
+    let quarantine = "@sink(type=json, path=\"${rejected}\", on=invalid)";
+    let lines = [ROWS, FIRST, "@materialize", "@sink(result)", quarantine];
+
+    let parts = pipelines(manifest, &lines, &[]);
+
+    assert_eq!(sink_paths(&parts[0])[1], "dlq/rows_first.jsonl");
+    assert_eq!(sink_paths(&parts[1])[1], "dlq/rows.jsonl");
+}
+
+#[test]
+fn an_assertion_belongs_to_the_part_with_the_views_that_it_counts() {
+    for assertion in [
+        "@assert \"some\": valid(/* (all) */ rows) > 0",
+        "@assert \"some\": valid(rows) > length('rows(Second)')",
+    ] {
+        let (tag, sink) = ("@materialize", "@sink(result)");
+
+        let parts = pipelines("", &[ROWS, FIRST, tag, SECOND, sink, assertion], &[]);
+
+        let counts: Vec<usize> = parts.iter().map(|part| part.asserts.len()).collect();
+        assert_eq!(counts, [1, 0], "{assertion}");
+    }
+}
+
+#[test]
 fn cuts_that_could_change_rows_are_rejected() {
     let (tag, sink) = ("@materialize", "@sink(result)");
     let from_rows = "@step(name=Again)\n    @do select * from rows";

@@ -178,6 +178,51 @@ fn a_release_covers_what_is_computed_from_nested_values() {
 }
 
 #[test]
+fn a_release_covers_only_functions_that_discard_information() {
+    for value in [
+        "format('%s', name)",
+        "string_split(name, '#')",
+        "reverse(name)",
+        "replace(name, 'x', 'x')",
+        "regexp_replace(name, '[.]', '', 'g')",
+        "lpad(name, 50)",
+        "strip_accents(name)",
+        "[reverse(name) for w in words]",
+    ] {
+        let report = check_released("name", value);
+        assert_errors(&report, &["E0506", "E0501"], value);
+    }
+
+    for value in [
+        "left(name, 1)",
+        "length(reverse(name))",
+        "format('%s letters', length(name))",
+        "cardinality(string_split(name, ' '))",
+        "starts_with(name, 'A')",
+        "select count(name) as x from people",
+    ] {
+        assert_errors(&check_released("name", value), &[], value);
+    }
+}
+
+#[test]
+fn a_release_does_not_cover_numbers_and_dates_in_another_form() {
+    for (field, value, codes) in [
+        ("pay", "abs(pay)", &["E0506", "E0501"][..]),
+        ("pay", "pay | 0", &["E0506", "E0501"]),
+        ("born", "epoch(born)", &["E0506", "E0501"]),
+        ("born", "to_char(born, '%F')", &["E0506", "E0501"]),
+        ("pay", "floor(pay / 10000.0)", &[]),
+        ("born", "year(born)", &[]),
+    ] {
+        let step = format!(
+            "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n    @release({field}, {WHY})\n"
+        );
+        assert_errors(&check_steps(&step, &[]), codes, value);
+    }
+}
+
+#[test]
 fn a_release_covers_the_choice_of_rows() {
     let chosen = "  @step(name=Rich)\n    @do keep where pay > 50000\n    @do keep id\n";
     assert_errors(&check_steps(chosen, &[DENY]), &["E0501"], "");

@@ -411,6 +411,22 @@ pub fn missing_parameter(span: DiagnosticSpan, step: &str, name: &str, ty: &str)
     .with_help(format!("add `{name}=…` to the arguments of the step"))
 }
 
+/// The warehouses that have an ADBC driver, but no connector of their own.
+const WAREHOUSES: [&str; 8] = [
+    "bigquery",
+    "clickhouse",
+    "databricks",
+    "flightsql",
+    "mssql",
+    "redshift",
+    "sqlserver",
+    "trino",
+];
+
+const ADBC_HELP: &str = "a source can read this warehouse through its ADBC driver: write \
+     `type=adbc, connection=…, table=…`, and give the connection an `adbc+DRIVER://…` URL in \
+     `Runi.toml`";
+
 #[must_use]
 pub fn unknown_connector(
     span: DiagnosticSpan,
@@ -427,6 +443,10 @@ pub fn unknown_connector(
         format!("unknown connector `{name}`"),
     )
     .with_label("not a connector type");
+
+    if WAREHOUSES.contains(&name) {
+        return diagnostic.with_help(ADBC_HELP);
+    }
 
     let is_workbook = ["excel", "xlsx", "xlsm", "xls", "ods"].contains(&name);
     match if is_workbook {
@@ -449,16 +469,22 @@ pub fn connector_not_available(
     name: &str,
     environment: &str,
 ) -> Diagnostic {
+    let help = if kind == "sources" && WAREHOUSES.contains(&location) {
+        ADBC_HELP.to_owned()
+    } else {
+        format!(
+            "add `[env.{environment}.{kind}.{name}]` with `type = \"csv\"` and `path = \"…\"` to \
+             `Runi.toml`, or choose another environment with `--env`"
+        )
+    };
+
     Diagnostic::new(
         &CONNECTOR_NOT_AVAILABLE,
         span,
         format!("the connector `{location}` is not available in the environment `{environment}`"),
     )
     .with_label("not supported by this build")
-    .with_help(format!(
-        "add `[env.{environment}.{kind}.{name}]` with `type = \"csv\"` and `path = \"…\"` to \
-         `Runi.toml`, or choose another environment with `--env`"
-    ))
+    .with_help(help)
 }
 
 #[must_use]

@@ -271,8 +271,8 @@ pub fn release_without_effect(
                 quoted_list(kept)
             ))
             .with_help(
-                "a release covers only what the step itself computes; to write the \
-                 values, use a mask or `@access(…)`",
+                "a release covers only what the step itself computes, such as a comparison, a \
+                 length or a rounded number; to write the values, use a mask or `@access(…)`",
             );
     }
 

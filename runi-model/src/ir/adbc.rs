@@ -105,19 +105,24 @@ impl<'a> AdbcUrl<'a> {
 
 /// The address that a table has with its native connector, if `address` is that of an ADBC table in
 /// such a database.
-#[must_use]
-pub fn native_address(address: &str) -> Option<String> {
+pub(super) fn native_address(address: &str) -> Option<String> {
     let (driver, rest) = address.strip_prefix(AdbcUrl::PREFIX)?.split_once("://")?;
+    let driver = driver.to_ascii_lowercase();
     let (server_and_database, table) = rest.rsplit_once('/')?;
-    let database = super::database(&format!("{driver}://user@{server_and_database}"))?;
+    let server = server_and_database.split('/').next()?;
 
-    let has_default_schema = ["postgresql", "snowflake"].contains(&driver);
-    let schema = if has_default_schema && !table.contains('.') {
-        "public."
-    } else {
-        ""
-    };
-    Some(format!("{database}/{schema}{table}"))
+    let database = |location: &str| super::database(&format!("{driver}://user@{location}"));
+    match (driver.as_str(), table.split_once('.')) {
+        // The schemas of MySQL are its databases.
+        ("mysql" | "mariadb", Some((schema, name))) => {
+            let database = database(&format!("{server}/{schema}"))?;
+            Some(format!("{database}/{name}"))
+        }
+        ("postgres" | "postgresql" | "snowflake", None) => {
+            Some(format!("{}/public.{table}", database(server_and_database)?))
+        }
+        _ => Some(format!("{}/{table}", database(server_and_database)?)),
+    }
 }
 
 fn has_only(text: &str, punctuation: &str) -> bool {

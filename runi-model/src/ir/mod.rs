@@ -4,6 +4,7 @@
 //! masks are attached. The engine reads no files except the data.
 
 mod adbc;
+mod address;
 mod capabilities;
 mod cdc;
 mod column_match;
@@ -26,7 +27,8 @@ mod stream;
 mod table_name;
 mod write_mode;
 
-pub use adbc::{AdbcUrl, native_address};
+pub use adbc::AdbcUrl;
+pub use address::canonical_address;
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
 pub use column_match::SourceColumnMatch;
@@ -103,6 +105,10 @@ pub struct Pipeline {
     pub scenario: String,
     /// [`crate::name::slug`] of the scenario. File names and selectors use it.
     pub slug: String,
+    /// For a part of a scenario that `@materialize` splits, the slug of that scenario, which selects
+    /// all of its parts. The last part has this slug itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<String>,
     pub origin: SourceOrigin,
     pub layer: Option<String>,
     pub domain: Option<String>,
@@ -208,6 +214,18 @@ impl Pipeline {
             environment: environment.into(),
             ..Self::default()
         }
+    }
+
+    /// The slug of the scenario as it is written, which all of its parts share.
+    #[must_use]
+    pub fn written_slug(&self) -> &str {
+        self.part_of.as_deref().unwrap_or(&self.slug)
+    }
+
+    /// Whether it is a part that stores a materialized step for later parts.
+    #[must_use]
+    pub fn stores_step(&self) -> bool {
+        self.written_slug() != self.slug
     }
 
     /// The name of a node.
@@ -371,6 +389,9 @@ pub struct SourceNode {
     /// Whether the compiler has derived the contract from a sink that declares none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_inferred_contract: bool,
+    /// Whether it reads a materialized step, whose contract an earlier part has checked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_materialized_step: bool,
     /// Whether it reads only files, or versions of a Delta table, that no successful run of the
     /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

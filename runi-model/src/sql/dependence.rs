@@ -99,7 +99,7 @@ impl MaskSet {
     pub const KEYED: Self = Self(Self::HASH.0 | Self::ENCRYPT.0);
     pub const PARTIAL: Self = Self(4);
     pub const GENERALISE: Self = Self(8);
-    /// Flag: some cells contain the value, or one of its items, fields or entries. Unlike
+    /// Flag: some cells may contain the value, or one of its items, fields or entries. Unlike
     /// [`Self::VALUE`], it allows that the value decides which of them a cell has.
     pub const CONTAINED: Self = Self(128);
     /// Flag: the value can be recovered from some cells, possibly in another form. It implies

@@ -22,7 +22,7 @@ pub use dependence::{Dependence, MaskSet};
 pub use flow::{StreamColumnRole, StreamFlow, UnboundedReason};
 pub use operator::{Influence, OperatorKind};
 pub use outline::{JoinOutline, QueryOutline, RelationOutline, Term, WindowOutline};
-pub use tables::table_names;
+pub use tables::{ROW_COUNT_FUNCTIONS, counted_views, table_names};
 pub use text::{cast_sql, literal, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 

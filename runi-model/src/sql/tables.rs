@@ -1,7 +1,10 @@
-//! Finds the tables that a query names, without planning it.
+//! Finds the tables that a query or an assertion names, without planning it.
 
 use super::lexer::{Lexeme, next_lexeme};
 use std::ops::Range;
+
+/// The functions with which an assertion counts the rows of a view.
+pub const ROW_COUNT_FUNCTIONS: [&str; 4] = ["read", "valid", "invalid", "rows"];
 
 /// The keywords that end a `from` clause.
 const AFTER_FROM: &[&str] = &[
@@ -69,6 +72,22 @@ pub fn table_names(sql: &str) -> Vec<(String, Range<usize>)> {
     }
 
     tables
+}
+
+/// The views whose rows an assertion counts, as in `rows(view)`, in order.
+#[must_use]
+pub fn counted_views(assertion: &str) -> Vec<String> {
+    let view_of_call = |call: &[Token<'_>]| {
+        let [function, open, view, close] = call else {
+            return None;
+        };
+        let is_count = ROW_COUNT_FUNCTIONS.contains(&function.text.to_lowercase().as_str());
+        let is_call = open.text == "(" && close.text == ")";
+        view.name().filter(|_| is_count && is_call)
+    };
+
+    let tokens = tokens(assertion);
+    tokens.windows(4).filter_map(view_of_call).collect()
 }
 
 struct Token<'s> {

@@ -19,13 +19,10 @@ use datafusion::sql::sqlparser::ast::{
     self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, VisitMut, VisitorMut,
 };
 use runi_io::types::from_arrow;
-use runi_model::sql::{SqlBindings, SqlError, SqlErrorKind};
+use runi_model::sql::{ROW_COUNT_FUNCTIONS, SqlBindings, SqlError, SqlErrorKind};
 use runi_model::types::DataType;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-
-/// The functions that return row counts.
-const COUNTS: [&str; 4] = ["read", "valid", "invalid", "rows"];
 
 pub(crate) fn type_assertion(
     engine: &DataFusionEngine,
@@ -131,7 +128,7 @@ pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, RowCountRefs),
     let _ = ast::visit_expressions_mut(&mut expr, |expr| {
         if let ast::Expr::Function(function) = &*expr
             && let kind = function.name.to_string().to_lowercase()
-            && COUNTS.contains(&kind.as_str())
+            && ROW_COUNT_FUNCTIONS.contains(&kind.as_str())
             && let FunctionArguments::List(list) = &function.args
             && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::Identifier(view)))] =
                 list.args.as_slice()
@@ -186,12 +183,12 @@ impl VisitorMut for RowCountVisitor<'_> {
             return ControlFlow::Continue(());
         };
         let kind = function.name.to_string().to_lowercase();
-        if !COUNTS.contains(&kind.as_str()) {
+        if !ROW_COUNT_FUNCTIONS.contains(&kind.as_str()) {
             if !self.functions.contains(&kind) {
                 let mut error =
                     unknown_function(function, self.text, self.functions, FunctionScope::Row);
                 if let SqlErrorKind::UnknownFunction { known, .. } = &mut error.kind {
-                    known.extend(COUNTS.map(str::to_owned));
+                    known.extend(ROW_COUNT_FUNCTIONS.map(str::to_owned));
                 }
                 self.errors.push(error);
             }

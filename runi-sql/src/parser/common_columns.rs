@@ -6,14 +6,14 @@
 //! column of the table that has all rows. A `k` that is not replaced is ambiguous, so it cannot be
 //! wrong.
 
-use super::corrections::call;
+use super::corrections::{call, remove_repeated, written_name};
 use super::resolve::constraint_of;
 use super::text::SqlText;
 use crate::messages::not_allowed;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, ExcludeSelectItem, Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
-    Query, ReplaceSelectElement, ReplaceSelectItem, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, Spanned, TableFactor, VisitMut, VisitorMut,
+    OrderByExpr, OrderByKind, Query, ReplaceSelectElement, ReplaceSelectItem, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, Spanned, TableFactor, VisitMut, VisitorMut,
     WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
@@ -47,31 +47,51 @@ impl VisitorMut for CommonColumnMerger {
     /// The span of an ambiguous join.
     type Break = Span;
 
-    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Span> {
-        let joins = || select.from.iter().flat_map(|from| &from.joins);
-        if !joins().any(has_common_columns) {
-            return ControlFlow::Continue(());
-        }
-        let wrong = joins()
-            .find(|join| prefers_right(join))
-            .or_else(|| wrong_in_wildcard(select))
-            .map(|join| join.relation.span());
-        let mut merged = select.clone();
-        match (JoinedTables::new(&mut merged), wrong) {
-            (Some(joined), _) => {
-                joined.replace_columns(&mut merged);
-                *select = merged;
+    /// The `order by` of a `select` belongs to the query around it.
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Span> {
+        let order = query.order_by.as_mut().map(|order| &mut order.kind);
+        match (query.body.as_mut(), order) {
+            (SetExpr::Select(select), Some(OrderByKind::Expressions(keys))) => {
+                merge_in_select(select, keys)?;
+                // `order by a.k, k` may now have the same key twice.
+                remove_repeated(keys);
+                ControlFlow::Continue(())
             }
-            (None, Some(span)) => return ControlFlow::Break(span),
-            (None, None) => {
-                let joins = select.from.iter_mut().flat_map(|from| &mut from.joins);
-                for name in joins.flat_map(using_names) {
-                    name.0.drain(..name.0.len().saturating_sub(1));
-                }
-            }
+            _ => ControlFlow::Continue(()),
         }
-        ControlFlow::Continue(())
     }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Span> {
+        merge_in_select(select, &mut [])
+    }
+}
+
+/// Replaces the common columns in a `select` and its sort keys. A second call changes nothing.
+fn merge_in_select(select: &mut Select, order: &mut [OrderByExpr]) -> ControlFlow<Span> {
+    let joins = || select.from.iter().flat_map(|from| &from.joins);
+    if !joins().any(has_common_columns) {
+        return ControlFlow::Continue(());
+    }
+    let wrong = joins()
+        .find(|join| prefers_right(join))
+        .or_else(|| wrong_in_wildcard(select))
+        .map(|join| join.relation.span());
+    let mut merged = select.clone();
+    match (JoinedTables::new(&mut merged), wrong) {
+        (Some(joined), _) => {
+            joined.replace_columns(&mut merged);
+            joined.replace_sort_keys(order, &merged);
+            *select = merged;
+        }
+        (None, Some(span)) => return ControlFlow::Break(span),
+        (None, None) => {
+            let joins = select.from.iter_mut().flat_map(|from| &mut from.joins);
+            for name in joins.flat_map(using_names) {
+                name.0.drain(..name.0.len().saturating_sub(1));
+            }
+        }
+    }
+    ControlFlow::Continue(())
 }
 
 /// The columns in the `using` of a join. The resolver may qualify one with its first table.
@@ -144,11 +164,43 @@ struct JoinedTables {
     common: Vec<CommonColumn>,
 }
 
+#[derive(Clone)]
 struct CommonColumn {
     name: Ident,
     /// The tables that have the column.
     tables: Vec<Ident>,
     value: Expr,
+}
+
+impl CommonColumn {
+    /// Whether a select item has an output column with this name.
+    fn is_named_by(&self, item: &SelectItem) -> bool {
+        let SelectItem::QualifiedWildcard(
+            SelectItemQualifiedWildcardKind::ObjectName(table),
+            options,
+        ) = item
+        else {
+            return written_name(item).is_some_and(|name| name.value == self.name.value);
+        };
+
+        let is_name = |name: &Ident| name.value == self.name.value;
+        let excluded = match &options.opt_exclude {
+            Some(ExcludeSelectItem::Single(name)) => std::slice::from_ref(name),
+            Some(ExcludeSelectItem::Multiple(names)) => names.as_slice(),
+            None => &[],
+        };
+        let excepted = options.opt_except.iter().flat_map(|except| {
+            std::iter::once(&except.first_element).chain(&except.additional_elements)
+        });
+        let mut omitted = excluded.iter().filter_map(last_ident).chain(excepted);
+
+        let is_owner = |table: &Ident| self.tables.iter().any(|it| it.value == table.value);
+        last_ident(table).is_some_and(is_owner) && !omitted.any(is_name)
+    }
+}
+
+fn last_ident(name: &ObjectName) -> Option<&Ident> {
+    name.0.last()?.as_ident()
 }
 
 impl JoinedTables {
@@ -290,6 +342,21 @@ impl JoinedTables {
         select.from = from;
     }
 
+    /// Replaces the common columns in `order by`, where the name of an output column takes
+    /// precedence.
+    fn replace_sort_keys(&self, order: &mut [OrderByExpr], select: &Select) {
+        let mut common = self.common.clone();
+        common.retain(|column| !select.projection.iter().any(|it| column.is_named_by(it)));
+
+        let mut replacer = CommonColumnReplacer {
+            common: &common,
+            depth: 0,
+        };
+        for key in order {
+            let _ = VisitMut::visit(&mut key.expr, &mut replacer);
+        }
+    }
+
     /// What `*` stands for. A common column has the position that it has in its first table.
     fn all_columns(&self) -> impl Iterator<Item = SelectItem> {
         self.tables.iter().map(|table| {
@@ -330,7 +397,7 @@ pub(super) fn table_name(table: &TableFactor) -> Option<Ident> {
         | TableFactor::Derived {
             alias: Some(alias), ..
         } => Some(alias.name.clone()),
-        TableFactor::Table { name, .. } => name.0.last()?.as_ident().cloned(),
+        TableFactor::Table { name, .. } => last_ident(name).cloned(),
         _ => None,
     }
 }

@@ -234,7 +234,7 @@ fn first_select(body: &mut ast::SetExpr) -> Option<&mut ast::Select> {
     }
 }
 
-fn remove_repeated(order: &mut Vec<ast::OrderByExpr>) {
+pub(super) fn remove_repeated(order: &mut Vec<ast::OrderByExpr>) {
     let all = std::mem::take(order);
     for by in all {
         if order.iter().all(|earlier| earlier.expr != by.expr) {

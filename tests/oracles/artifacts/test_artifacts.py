@@ -46,7 +46,8 @@ class Artifact:
         manifest = self.workspace / "Runi.toml"
         manifest.write_text(
             manifest.read_text().replace(
-                'name = "my-workspace"', 'name = "orders"\nversion = "1.0.0"'
+                'name = "my-workspace"\nversion = "0.1.0"',
+                'name = "orders"\nversion = "1.0.0"',
             )
         )
         (self.workspace / ".gitignore").write_text(".runi/\nout/\nregistry/\n")

@@ -137,7 +137,7 @@ async function exploreGraph(page, first) {
   const panel = page.locator("#selection");
   await panel.getByRole("button", { name: "notional", exact: true }).click();
   assert.match(await panel.ariaSnapshot(), /Column notional[^]*Upstream[^]*out\/silver\/trades: notional/);
-  const traced = () => page.locator("svg a.traced .detail").allTextContents();
+  const traced = async () => (await page.locator("svg .traced .detail").allTextContents()).sort();
   assert.ok((await traced()).some((columns) => columns.includes("price")), "the trace reaches the input");
   await inspect(page, "graph-trace");
 
@@ -156,6 +156,19 @@ async function exploreGraph(page, first) {
   assert.deepEqual(await traced(), before, "dragging is no click");
   await page.getByRole("button", { name: "Zoom in" }).click();
   assert.ok((await view())[2] < width);
+
+  const labels = page.locator("svg text:visible");
+  const nodes = await page.locator("svg a").count();
+  for (let clicks = 0; clicks < 4; clicks++) await page.getByRole("button", { name: "Zoom in" }).click();
+  assert.ok((await labels.count()) < 2 * nodes, "only the nodes in view have labels");
+  await page.getByRole("button", { name: "Fit" }).click();
+  assert.equal(await labels.count(), 2 * nodes);
+
+  await page.locator("svg.lineage").click({ position: { x: 2, y: 2 } });
+  assert.deepEqual(await traced(), [], "a click on the background ends the trace");
+  assert.equal(await page.locator("svg .dimmed, svg .selected").count(), 0);
+  assert.equal(await page.locator("svg .detail", { hasText: "price" }).count(), 0);
+  await Promise.all([page.waitForURL(/dataset-/), page.locator("svg a").first().dblclick()]);
 }
 
 async function staticSite() {

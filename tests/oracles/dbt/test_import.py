@@ -161,7 +161,8 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(
         ]
         report = json.loads(subprocess.run(command, capture_output=True).stdout)
         assert [cause["blocked_models"] for cause in report["causes"]] == [2]
-        assert not report["comparison"]["uncompared"]
+        uncompared = report["comparison"]["uncompared"]
+        assert [table["name"] for table in uncompared] == ["snake"]
         return {
             table["name"]: (
                 table["rows_before"],
@@ -184,6 +185,40 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(
 
     feature.write_text(feature.read_text().replace("select 1, 0", "select null, 0"))
     assert compare()["halves"] == (2, 1, 2)
+
+
+def test_a_model_that_was_rewritten_by_hand_is_compared(runi, monkeypatch, tmp_path):
+    files = {
+        "dbt_project.yml": "name: p\nprofile: p\n",
+        "profiles.yml": "p:\n  target: dev\n  outputs:\n    dev: {type: duckdb, path: wh.duckdb}\n",
+        "seeds/items.csv": "id\n1\n2\n",
+        "models/snake.py": "def model(dbt, session):\n    return dbt.ref('items')\n",
+    }
+    Workspace(runi, tmp_path, {}).write_all(
+        {f"p/{path}": text for path, text in files.items()}
+    )
+    build(tmp_path / "p", monkeypatch, "--no-compile")
+
+    def compare(*flags):
+        command = [runi, "import", "dbt", ".", "--out", "../w", "--compare", *flags]
+        return subprocess.run(command, capture_output=True, text=True)
+
+    def rewrite(query):
+        feature = f"Feature: snake\n\nScenario: snake\n  @do {query}\n  @sink\n"
+        (tmp_path / "w/features/snake.dsl").write_text(feature)
+
+    assert "snake: not compared" in compare().stdout
+    assert compare().returncode == 1
+
+    rewrite("select id + 1 as id from items")
+    assert compare().returncode == 1
+
+    rewrite("select id from items")
+    with (tmp_path / "w/Runi.toml").open("a") as manifest:
+        manifest.write("\n[env.prod]\n")
+    result = compare("--env", "prod")
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "2 of 2 tables" in result.stderr
 
 
 def test_a_view_that_changes_between_reads_is_not_called_equal(

@@ -124,7 +124,7 @@ def test_the_workflow_promotes_one_digest(runi, tmp_path, issuer, sigstore, regi
     orders = Workspace(runi, tmp_path / "orders")
     orders.write(
         "Runi.toml",
-        orders.read("Runi.toml").replace("\n\n", '\nversion = "1.0.0"\n\n', 1)
+        orders.read("Runi.toml").replace('version = "0.1.0"', 'version = "1.0.0"')
         + f"""
 [env.staging]
 outputs = "staging"

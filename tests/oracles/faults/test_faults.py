@@ -413,8 +413,10 @@ def test_a_conflicting_merge_is_replanned(start_case):
         merger.when_matched_update(columns).when_not_matched_insert(columns).execute()
 
     with case.s3.following(when(at(0, of=is_publish), merge)):
-        case.run("run")
+        output = case.run("run")
 
+    assert "another writer committed first" in output
+    assert "E0816" not in output and "Failed" not in output
     assert case.rows() == case.all + [(100, 100)]
 
 

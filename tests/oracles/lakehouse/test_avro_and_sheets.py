@@ -123,6 +123,33 @@ def test_a_damaged_avro_file_fails(workspace, damage):
     assert "E0803" in read(workspace, 'type=avro, path="in.avro"', "id int64", exit=1)
 
 
+@pytest.mark.parametrize("type", [["null", "string"], ["string", "null"]])
+def test_an_invalid_union_index_fails(workspace, type):
+    path = workspace.root / "in.avro"
+    write_avro(path, [{"name": "v", "type": type}], [{"v": "text"}, {"v": None}])
+    source = 'type=avro, path="in.avro"'
+    assert read(workspace, source, "v string") == [{"v": "text"}, {"v": None}]
+
+    # The index precedes the length of the string, or is all that a null has.
+    data = bytearray(path.read_bytes())
+    start = data.rindex(b"\x08text")
+    data[start - 1 if type[0] == "null" else start + 5] = 4
+    path.write_bytes(data)
+
+    assert "E0803" in read(workspace, source, "v string", exit=1)
+
+
+def test_a_union_of_several_types_is_json(workspace):
+    inner = {"name": "v", "type": ["long", "string"]}
+    record = {"type": "record", "name": "Inner", "fields": [inner]}
+    field = {"name": "v", "type": ["null", "long", "string", record]}
+    records = [{"v": value} for value in [1, "1", None, {"v": 2}, {"v": "x"}]]
+    write_avro(workspace.root / "in.avro", [field], records)
+
+    assert read(workspace, 'type=avro, path="in.avro"', "v json") == records
+    assert "v  json" in workspace.stdout("contract", "gen", "in.avro", "--out", "-")
+
+
 @pytest.fixture
 def workbook(workspace):
     book = openpyxl.Workbook()

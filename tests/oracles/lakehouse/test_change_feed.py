@@ -158,8 +158,10 @@ def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed):
     replica.assert_catches_up()
 
 
-def test_a_delete_is_never_quarantined(runi, tmp_path):
-    replica = Replica(runi, tmp_path)
+@pytest.mark.parametrize("retracts", [True, False])
+def test_a_delete_is_never_quarantined(runi, tmp_path, retracts):
+    sink = 'mode=merge, delete="gone"' + ", retract=false" * (not retracts)
+    replica = Replica(runi, tmp_path, sink=sink)
     contracts = replica.read("contracts/all.contract")
     strict = lambda text: text.replace("v string", "v string @required", 1)
     replica.write("contracts/all.contract", strict(contracts))
@@ -169,10 +171,39 @@ def test_a_delete_is_never_quarantined(runi, tmp_path):
     replica.run("run")
 
     replica.table().delete("id = 1")
-    replica.assert_fails("contract of the sink")
+    if not retracts:
+        replica.assert_fails("contract of the sink")
+        replica.write("contracts/all.contract", contracts)
 
-    replica.write("contracts/all.contract", contracts)
     replica.assert_catches_up()
+
+
+def test_a_delete_closes_the_current_version(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    times = "; valid_from timestamp(UTC) @required; valid_to timestamp(UTC)"
+    version = contract("Version", FIELDS + times, "@key(id, valid_from)")
+    replica.write("contracts/version.contract", version)
+    replica.put(range(2), configuration=FEED)
+
+    def define(start):
+        body = (
+            f"  @do select *, {start} as valid_from from rows\n"
+            '  @sink(type=delta, path="copy", contract=Version, mode=history, delete="gone")\n'
+        )
+        source = 'type=delta, path="t", contract=Change, since=last, deleted=gone'
+        replica.write("features/f.dsl", "Feature: F\n" + scenario("Copy", source, body))
+
+    define("case when part > 0 then now() else now() - interval '1 day' end")
+    assert "E0112" in replica.run("check", exit=1)
+
+    define("now()")
+    replica.run("run")
+    replica.table().delete("id = 1")
+    replica.run("run")
+
+    kept, closed = replica.rows("copy")
+    assert kept["valid_to"] is None
+    assert closed["valid_to"] > closed["valid_from"]
 
 
 @pytest.mark.parametrize("reader", ["since=last, deleted=gone", "version=0"])

@@ -1,7 +1,7 @@
 """Parquet and Arrow files with the encodings and the metadata of other writers."""
 
 import json
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 import duckdb
 import pyarrow
@@ -68,6 +68,21 @@ def test_dates_in_the_legacy_calendar_of_spark(workspace, metadata, expected):
     assert copy(workspace, "in.parquet", "date") == [expected, "2020-01-01"]
     step = f"  @do select v from s where v = date '{expected}'"
     assert copy(workspace, "in.parquet", "date", step) == [expected]
+
+
+def test_early_legacy_timestamps_need_the_zone_of_their_writer(workspace):
+    def read(year, **metadata):
+        metadata = {"version": "2.4.5"} | metadata
+        metadata = {f"org.apache.spark.{key}": value for key, value in metadata.items()}
+        values = [datetime(year, 1, 1, tzinfo=UTC), None]
+        rows = pyarrow.table({"v": values}, metadata=metadata)
+        parquet.write_table(rows, workspace.root / "in.parquet")
+        return copy(workspace, "in.parquet", "timestamp(UTC)")
+
+    assert read(1900) == ["1900-01-01T00:00:00Z", None]
+    assert read(1800, timeZone="UTC") == ["1800-01-01T00:00:00Z", None]
+    with pytest.raises(AssertionError, match="CORRECTED"):
+        read(1800)
 
 
 @pytest.mark.parametrize("is_nested", [False, True])

@@ -38,9 +38,9 @@ class SharedTable(Workspace):
             'type=json, path="in.jsonl", contract=Row',
             f'type=delta, path="t", contract=Row, {options}',
         )
-        # An append to a table with the rows of another writer must be confirmed once.
+        # Appending to or overwriting the rows of another writer must be confirmed once.
         is_loaded = (self.path / "_delta_log/_runi").exists()
-        adopt = ["s", "--adopt"] if "append" in options and not is_loaded else []
+        adopt = ["s", "--adopt"] if "merge" not in options and not is_loaded else []
         return self.run("run", *adopt, exit=exit)
 
     def rejects(self, rows, options="mode=append"):
@@ -228,6 +228,54 @@ def test_not_null_and_comments_are_kept(table, mode):
 
     table.write("contracts/row.contract", ROW.replace("  v  string\n", ""))
     assert "does not write it" in table.rejects([{"id": 3}], f"mode={mode}")
+
+
+@pytest.mark.parametrize("mode", ["merge", "replace, by=id"])
+def test_an_update_does_not_null_undeclared_columns(table, mode):
+    theirs = [{"id": 1, "v": "a", "note": "x"}]
+    table.create(theirs)
+
+    assert "does not write `note`" in table.rejects(rows("b"), f"mode={mode}")
+    assert "`note`" in table.run("run", "s", "--adopt", exit=None)
+
+    assert table.rows() == theirs
+
+
+def test_an_update_does_not_null_a_column_that_was_added_to_a_managed_table(table):
+    table.load(rows("a"), "mode=merge")
+    theirs = pyarrow.Table.from_pylist([{"id": 2, "v": "b", "note": "x"}])
+    write_deltalake(table.path, theirs, mode="append", schema_mode="merge")
+
+    assert "does not write `note`" in table.rejects(rows("c", start=2), "mode=merge")
+
+
+def test_an_update_does_not_null_undeclared_nested_fields(table):
+    table.create(rows([{"x": 1, "y": 2}]))
+    contract = ROW.replace("string", "list<struct<x: int64>>")
+    table.write("contracts/row.contract", contract)
+
+    assert "does not write `v.y`" in table.rejects(rows([{"x": 3}]), "mode=merge")
+
+
+def test_the_first_overwrite_must_be_confirmed(table):
+    table.create(rows("a"))
+    table.write("in.jsonl", '{"id": 1, "v": "b"}\n')
+    table.scenario('type=json, path="in.jsonl", contract=Row', 'type=delta, path="t"')
+
+    assert "E0841" in table.run("run", exit=None)
+    assert table.rows() == rows("a")
+
+    table.run("run", "s", "--adopt")
+    assert table.rows() == rows("b")
+    table.load(rows("c"), "mode=overwrite")
+    assert table.rows() == rows("c")
+
+
+def test_a_later_overwrite_does_not_drop_undeclared_columns(table):
+    table.create([{"id": 1, "v": "a", "note": "x"}])
+    table.load(rows("b", start=2))
+
+    assert "drop `note`" in table.rejects(rows("c"), "mode=overwrite")
 
 
 def test_a_nested_not_null_is_kept(table):

@@ -584,8 +584,13 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
         for name in re.findall(r"\bruni_\w+", (MONITORING / "alerts.yml").read_text())
         if f"# TYPE {name} " not in metrics and name != "runi_url"
     ]
-    # This cluster has neither intervals nor a branch. `runi_url` is an external label.
-    assert set(unknown) == {"runi_dataset_missing_intervals", "runi_gitops_state"}
+    # This cluster has neither intervals nor a branch, and only a metrics file has heartbeats.
+    # `runi_url` is an external label.
+    assert set(unknown) == {
+        "runi_active_heartbeat_timestamp_seconds",
+        "runi_dataset_missing_intervals",
+        "runi_gitops_state",
+    }
 
 
 def test_cost_reports_are_valid_focus(trades, member, tmp_path):

@@ -9,15 +9,13 @@ use clap::Args;
 use runi_connectors::describe_content;
 use runi_connectors::object::ObjectStores;
 use runi_io::ErrorCategory;
-use runi_io::connector::STATE_DIRECTORY;
-use runi_io::source::DELTA_LOG;
 use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_model::ir::is_bucket;
 use runi_sbom::{
-    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, OutputContent, SignedOutput,
-    TrustPolicy, verify_output,
+    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, OciLayout, OutputContent,
+    SignedOutput, TrustPolicy, is_signed_location, verify_output,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -56,7 +54,7 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    if let Some(path) = output_path(&args.target, global)? {
+    if let Some(path) = output_path(args, global)? {
         return exec_for_output(&path, args, global, shell);
     }
     if args.bundle.is_some() {
@@ -111,36 +109,51 @@ fn not_a_table() -> CommandError {
     CommandError::ignored_flag("--table-version", "Delta tables")
 }
 
-/// The URL or the resolved path of `target`. `None` unless it is an output rather than an artifact.
-fn output_path(target: &str, global: &GlobalArgs) -> Result<Option<PathBuf>, CommandError> {
-    if is_bucket(target) {
-        return Ok(Some(target.trim_end_matches('/').into()));
+/// The URL or the resolved path of the target. `None` unless it is an output rather than an
+/// artifact.
+fn output_path(args: &VerifyArgs, global: &GlobalArgs) -> Result<Option<PathBuf>, CommandError> {
+    if is_bucket(&args.target) {
+        return Ok(Some(args.target.trim_end_matches('/').into()));
     }
 
-    let path = global.directory().join(target);
-    let is_output = if path.is_file() {
-        path.extension().is_none_or(|extension| extension != "tar")
-    } else {
-        is_dataset_directory(&path)
-    };
-    if !is_output {
+    let path = global.directory().join(&args.target);
+    if !path.exists() {
         return Ok(None);
     }
+    let resolved = path
+        .canonicalize()
+        .map_err(CommandError::io("read", &path))?;
 
-    let resolved = path.canonicalize();
-    resolved.map(Some).map_err(CommandError::io("read", &path))
+    // A signed output must not pass because somebody has copied a valid artifact into it.
+    let is_output = !has_artifact_format(&path) || is_signed_output(&resolved, args, global);
+    Ok(is_output.then_some(resolved))
 }
 
-/// Whether a directory has the log of a table, the state of a dataset, a partition or a data file.
-fn is_dataset_directory(path: &Path) -> bool {
-    let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    entries.any(|entry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        name == DELTA_LOG
-            || name == STATE_DIRECTORY
-            || name.contains('=')
-            || name.starts_with("part-")
+/// Whether `path` is an OCI layout, even a damaged one, or a tar archive.
+fn has_artifact_format(path: &Path) -> bool {
+    if path.is_file() {
+        path.extension().is_some_and(|extension| extension == "tar")
+    } else {
+        !matches!(OciLayout::open(path), Err(ArtifactError::NotFound(_)))
+    }
+}
+
+fn is_signed_output(path: &Path, args: &VerifyArgs, global: &GlobalArgs) -> bool {
+    // If the policy cannot be read, the verification reports that.
+    output_trust(args, global)
+        .is_ok_and(|trust| is_signed_location(&path.to_string_lossy(), &runs_root(global), &trust))
+}
+
+fn output_trust(args: &VerifyArgs, global: &GlobalArgs) -> Result<TrustPolicy, CommandError> {
+    Ok(TrustPolicy {
+        purpose: SignaturePurpose::Outputs,
+        ..trust(args.policy.as_deref(), global)?
     })
+}
+
+/// The directory whose `.runi` has the signatures of outputs.
+fn runs_root(global: &GlobalArgs) -> PathBuf {
+    workspace::root(global).unwrap_or_else(|_| global.directory().to_owned())
 }
 
 /// The object stores of the selected environment. Outside of a workspace, only environment
@@ -167,10 +180,7 @@ fn check_output(
     args: &VerifyArgs,
     global: &GlobalArgs,
 ) -> Result<OutputVerdict, CommandError> {
-    let trust = TrustPolicy {
-        purpose: SignaturePurpose::Outputs,
-        ..trust(args.policy.as_deref(), global)?
-    };
+    let trust = output_trust(args, global)?;
     let stores = if is_bucket(&args.target) {
         object_stores(global)?
     } else {
@@ -195,12 +205,11 @@ fn check_output(
     }
 
     let bundle = args.bundle.as_ref().map(|it| global.directory().join(it));
-    let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
     let output = OutputContent {
         name: path.to_string_lossy().into_owned(),
         manifest,
     };
-    let signature = verify_output(&output, bundle.as_deref(), &root, &trust)?;
+    let signature = verify_output(&output, bundle.as_deref(), &runs_root(global), &trust)?;
     Ok(OutputVerdict {
         version,
         signature: signature.map_err(|reason| reason.to_string()),

@@ -445,7 +445,8 @@ fn import_source(
         // The importer reads samples in batches.
         Vec::new()
     } else {
-        return Err(CommandError::usage(format!("`{name}` is not a file")));
+        let error = CommandError::usage(format!("`{name}` is not a file"));
+        return Err(error.suggest_path(&path, "name a file with a schema or with sample data"));
     };
 
     let head = bytes.get(..bytes.len().min(64 << 10)).unwrap_or_default();

@@ -9,6 +9,7 @@ use clap::Args;
 use runi_diff::ItemStatus;
 use runi_diff::git::GitRepository;
 use runi_diff::history::ContractVersion;
+use runi_model::diagnostics::nearest;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
@@ -81,7 +82,11 @@ pub(super) fn versions(
             "no contract `{name}` in {}",
             from.unwrap_or("the history of HEAD")
         );
-        return Err(CommandError::usage(message).hint(
+        let (current, _) = workspace::check(global)?;
+        let contracts = current.contracts();
+        let names = contracts.iter().map(|entry| &entry.binding.contract.name);
+        return Err(CommandError::usage(message).suggest(
+            nearest(name, names).filter(|near| *near != name),
             "`runi contract hash` lists all contracts; one that was never committed has no history",
         ));
     }

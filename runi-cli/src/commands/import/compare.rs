@@ -1,5 +1,5 @@
-//! `runi import dbt --compare`: computes the imported datasets, and compares them with the tables
-//! that dbt has built.
+//! `runi import dbt --compare`: computes the datasets of the workspace, and compares them with the
+//! tables that dbt has built.
 
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::commands::run::{enforce_shutdown_timeout, interrupt_flag};
@@ -9,7 +9,7 @@ use crate::render::diff::dataset_text;
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
-use runi_interop::dbt::{CONNECTION, DbtImport, DbtResourceKind, ImportedResource};
+use runi_interop::dbt::{CONNECTION, DbtImport, DbtRelation, DbtResourceKind};
 use runi_lang::workspace::Workspace;
 use runi_model::data_diff::{DataDiff, UncomparedDataset};
 use runi_model::ir::{DataLocation, DatabaseSystem, Pipeline, VALID_FROM, VALID_TO};
@@ -42,14 +42,13 @@ pub(super) fn compare(
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], format, shell)?;
 
     let (mut baselines, mut missing) = (Vec::new(), Vec::new());
-    for resource in import.imported.iter().filter(|it| !it.is_ephemeral) {
-        match (baseline(resource, &workspace), &resource.dataset) {
-            (Some(baseline), _) => baselines.push(baseline),
-            (None, Some(dataset)) => missing.push(UncomparedDataset {
-                name: dataset.clone(),
+    for relation in &import.relations {
+        match baseline(relation, &workspace) {
+            Some(baseline) => baselines.push(baseline),
+            None => missing.push(UncomparedDataset {
+                name: relation.dataset.clone(),
                 reason: "dbt's catalog does not have its table".to_owned(),
             }),
-            (None, None) => {}
         }
     }
     if baselines.is_empty() {
@@ -101,8 +100,8 @@ pub(super) fn is_equal(diff: &DataDiff) -> bool {
     diff.uncompared.is_empty() && diff.changed().next().is_none()
 }
 
-fn baseline(resource: &ImportedResource, workspace: &Workspace) -> Option<Baseline> {
-    let table = resource.warehouse_table.as_ref()?;
+fn baseline(relation: &DbtRelation, workspace: &Workspace) -> Option<Baseline> {
+    let table = relation.warehouse_table.as_ref()?;
     let location = match &table.file {
         Some(file) => DataLocation::in_file(DatabaseSystem::DuckDb, file, &table.table)?,
         None => {
@@ -112,13 +111,13 @@ fn baseline(resource: &ImportedResource, workspace: &Workspace) -> Option<Baseli
     };
 
     Some(Baseline {
-        dataset: resource.dataset.clone()?,
+        dataset: relation.dataset.clone(),
         table: StoredTable {
             location,
             schema: table.schema.clone(),
             renames: table.renames.clone(),
         },
-        excluded_columns: match resource.kind {
+        excluded_columns: match relation.kind {
             DbtResourceKind::Snapshot => SNAPSHOT_COLUMNS,
             _ => &[],
         },

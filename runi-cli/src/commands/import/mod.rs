@@ -2,7 +2,7 @@
 
 mod compare;
 
-use super::init::{print_created, reject_existing, write_new};
+use super::init::{print_created, reject_existing, write_files};
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
@@ -24,7 +24,8 @@ pub(crate) enum ImportCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Run `dbt docs generate` first, which compiles the project. The exit code is 1 if a model or a test \
-was not imported, or if a compared table differs.
+was not imported, or if a compared table differs. For an existing workspace, only the comparison \
+counts.
 
 Examples:
   runi import dbt jaffle_shop --out shop
@@ -65,9 +66,8 @@ pub(super) fn exec(
     let target = global.directory().join(&args.out);
     if !project.exists() {
         let message = format!("`{}` does not exist", args.project.display());
-        return Err(
-            CommandError::usage(message).hint("name the directory in which you run `dbt build`")
-        );
+        return Err(CommandError::usage(message)
+            .suggest_path(&project, "name the directory in which you run `dbt build`"));
     }
 
     let options = DbtImportOptions {
@@ -94,7 +94,8 @@ pub(super) fn exec(
             shell,
         );
     }
-    let is_complete = print_summary(&import, shell);
+    // An existing workspace may have been completed by hand, so only the comparison judges it.
+    let is_complete = is_kept || print_summary(&import, shell);
     if writes {
         print_created(&args.out, import.files.len(), &["check", "run"], shell);
     }
@@ -207,8 +208,5 @@ fn write(import: &DbtImport, target: &Path) -> Result<(), CommandError> {
         .map(String::as_str)
         .filter(|path| target.join(path).symlink_metadata().is_ok());
     reject_existing(target, links.chain(taken.take(3)))?;
-    import
-        .files
-        .iter()
-        .try_for_each(|(path, text)| write_new(&target.join(path), text))
+    write_files(target, &import.files)
 }

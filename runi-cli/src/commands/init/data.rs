@@ -10,6 +10,7 @@ use runi_interop::import::directory::DatasetDirectory;
 use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::{annotate, contract_name, snake_case};
 use runi_lang::syntax::write;
+use runi_lang::workspace::manifest::initial_text;
 use runi_model::contract::FieldRules;
 use runi_model::ir::{DataLocation, scheme};
 use std::collections::BTreeMap;
@@ -68,10 +69,7 @@ pub(super) fn infer(
     let name = std::path::absolute(target)
         .ok()
         .and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
-    let mut manifest = format!(
-        "[workspace]\nname = {:?}\n",
-        name.unwrap_or_else(|| "workspace".to_owned())
-    );
+    let mut manifest = initial_text(name.as_deref().unwrap_or("workspace"));
 
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned())];
     for dataset in datasets.values() {
@@ -102,7 +100,8 @@ pub(super) fn infer(
 
 /// The file or the dataset at `path`, or else all those in this directory.
 fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if !path.is_dir() || DatasetDirectory::detect(path)?.is_some() {
+    let metadata = path.metadata().map_err(CommandError::io("read", path))?;
+    if !metadata.is_dir() || DatasetDirectory::detect(path)?.is_some() {
         return Ok(vec![path.to_owned()]);
     }
     let entries = std::fs::read_dir(path)

@@ -11,6 +11,7 @@ use runi_interop::discovery::TableContracts;
 use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
 use runi_lang::syntax::write;
+use runi_lang::workspace::manifest::initial_text;
 use runi_model::ir::{AdbcUrl, DataLocation, DatabaseSystem, POSTGRES, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -149,7 +150,7 @@ fn workspace(
         shell.warn(&format!("not imported: {loss}"));
     }
 
-    let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");
+    let manifest = format!("{}\n{settings}", initial_text(name));
     let mut written = vec![
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
         ("Runi.toml".to_owned(), manifest),

@@ -7,8 +7,10 @@ mod workflow;
 
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
+use crate::interrupt;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
+use runi_model::diagnostics::nearest;
 use runi_model::name::slug;
 use runi_model::release;
 use std::fs::OpenOptions;
@@ -142,11 +144,10 @@ pub(super) fn exec(
     if !args.from.is_empty() {
         let InferredWorkspace { files, found } = infer(&target, &args.from, None, global, shell)?;
         reject_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
-        for (path, text) in &files {
-            write_new(&target.join(path), text)?;
-        }
+        let count = files.len();
+        write_files(&target, files)?;
         shell.status(StatusTone::Note, "Read", &found);
-        print_created(&args.path, files.len(), &["check", "run"], shell);
+        print_created(&args.path, count, &["check", "run"], shell);
         return Ok(Exit::Ok);
     }
 
@@ -154,18 +155,21 @@ pub(super) fn exec(
         .iter()
         .find(|template| template.name == args.template)
     else {
-        return Err(
-            CommandError::usage(format!("unknown template `{}`", args.template))
-                .hint("`runi init --list` lists all templates"),
-        );
+        let names = TEMPLATES.iter().map(|template| template.name);
+        let error = CommandError::usage(format!("unknown template `{}`", args.template));
+        return Err(error.suggest(
+            nearest(&args.template, names),
+            "`runi init --list` lists all templates",
+        ));
     };
 
     reject_existing(&target, template.files.iter().map(|(path, _)| *path))?;
     let name = workspace_name(&target);
-    for (path, text) in template.files {
+    let files = template.files.iter().map(|(path, text)| {
         let text = workflow::with_released_action(text, release::REPOSITORY);
-        write_new(&target.join(path), &text.replace("my-workspace", &name))?;
-    }
+        (path, text.replace("my-workspace", &name))
+    });
+    write_files(&target, files)?;
 
     print_created(
         &args.path,
@@ -276,8 +280,20 @@ pub(super) fn print_created(path: &Path, files: usize, commands: &[&str], shell:
     shell.help(&format!("run `{}`", commands.join(" && ")));
 }
 
+/// Writes new files, given as paths in `target` and their texts.
+pub(super) fn write_files(
+    target: &Path,
+    files: impl IntoIterator<Item = (impl AsRef<Path>, impl AsRef<str>)>,
+) -> Result<(), CommandError> {
+    // A second attempt would reject a partial workspace.
+    let _deferred = interrupt::defer_exit();
+    files
+        .into_iter()
+        .try_for_each(|(path, text)| write_new(&target.join(path), text.as_ref()))
+}
+
 /// Writes a file, unless it exists.
-pub(super) fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
+fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
     let fail = CommandError::io("write", path);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(&fail)?;

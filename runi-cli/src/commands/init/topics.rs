@@ -11,6 +11,7 @@ use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
 use runi_io::connector::Connectors;
 use runi_lang::syntax::write;
+use runi_lang::workspace::manifest::initial_text;
 use runi_model::ir::{DataLocation, scheme};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeMap;
@@ -147,8 +148,8 @@ fn connect(
     };
 
     let mut manifest = format!(
-        "[workspace]\nname = {:?}\n\n[env.dev.connections.{CONNECTION}]\nurl = {url:?}\n",
-        workspace_name(target)
+        "{}\n[env.dev.connections.{CONNECTION}]\nurl = {url:?}\n",
+        initial_text(&workspace_name(target))
     );
     manifest.extend(
         registry

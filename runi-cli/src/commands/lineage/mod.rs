@@ -73,16 +73,14 @@ pub(super) fn exec(
         let sinks = pipelines
             .iter_mut()
             .flat_map(|pipeline| &mut pipeline.lineage);
-        let mut is_written = false;
+        let mut written: Vec<String> = Vec::new();
         for sink in sinks {
+            written.extend(sink.columns.iter().map(|column| column.column.clone()));
             sink.columns.retain(|column| column.column == *name);
-            is_written |= !sink.columns.is_empty();
         }
-        if !is_written {
-            return Err(
-                CommandError::usage(format!("no sink writes a column `{name}`"))
-                    .hint("`runi lineage` lists all columns"),
-            );
+        if !written.contains(name) {
+            let error = CommandError::usage(format!("no sink writes a column `{name}`"));
+            return Err(error.suggest(nearest(name, &written), "`runi lineage` lists all columns"));
         }
     }
 

@@ -7,11 +7,13 @@ use crate::render::text::indent;
 use crate::shell::Shell;
 use crate::workspace;
 use runi_model::text::quoted;
-use runi_repl::{ReplCatalog, ReplError, TracedRows, render, trace_rows};
+use runi_repl::{ReplCatalog, ReplError, TraceError, TracedRows, render, trace_rows};
 use serde_json::{Value, json};
 
 /// The maximum number of rows from each dataset.
 const MAX_ROWS: usize = 5;
+
+const REPEAT_ROW: &str = "repeat `--row` for each column, as in `--row a=1 --row b=2`";
 
 pub(super) fn exec(
     args: &LineageArgs,
@@ -29,14 +31,31 @@ pub(super) fn exec(
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], format, shell)?;
     let options = workspace::run_options(global, &workspace, &workspace::root(global)?, &pipelines);
     let catalog = ReplCatalog::of_workspace(&workspace, pipelines, options);
-    let trace = trace_rows(catalog, dataset, &args.row, MAX_ROWS).map_err(to_error)?;
+    let has_pairs = args.row.iter().any(|(_, value)| has_more_pairs(value));
+    let trace = trace_rows(catalog, dataset, &args.row, MAX_ROWS).map_err(|error| match error {
+        TraceError::Name(error) => CommandError {
+            exit: Exit::Usage,
+            ..to_error(error)
+        },
+        TraceError::Lookup(error) if has_pairs => to_error(error).hint(REPEAT_ROW),
+        TraceError::Lookup(error) => to_error(error),
+    })?;
     let traced = trace.steps;
 
     match format {
         DataFormat::Json => shell.print_json(&traced.iter().map(to_json).collect::<Vec<_>>())?,
         DataFormat::Human => shell.print(&traced.iter().map(to_text).collect::<String>()),
     }
-    if traced.iter().all(|step| step.rows.table.rows.is_empty()) {
+    if let Some(start) = traced.first().filter(|it| it.rows.table.rows.is_empty()) {
+        if has_pairs {
+            shell.help(REPEAT_ROW);
+        }
+        if let Some(quarantine) = &start.quarantine {
+            shell.help(&format!(
+                "the row may be in the quarantine `{quarantine}`; `runi replay {}` lists its records",
+                start.scenario
+            ));
+        }
         return Ok(Exit::Problems);
     }
 
@@ -56,6 +75,12 @@ pub(super) fn exec(
     Ok(exit)
 }
 
+/// Whether a value looks like the rest of `a=1,b=2`.
+fn has_more_pairs(value: &str) -> bool {
+    let mut parts = value.split([',', ';', '&', ' ']).skip(1);
+    parts.any(|part| part.contains('='))
+}
+
 fn to_error(error: ReplError) -> CommandError {
     CommandError {
         code: error.code,
@@ -71,9 +96,11 @@ fn to_json(step: &TracedRows) -> Value {
         "scenario": step.scenario,
         "key": step.key,
         "is_partial_key": step.is_partial_key,
+        "may_not_have_contributed": step.depth > 0,
         "rows": serde_json::from_str::<Value>(&step.rows.table.to_json()).unwrap_or_default(),
         "has_more": step.rows.has_more,
         "untraced": step.untraced,
+        "quarantine": step.quarantine,
     })
 }
 
@@ -89,6 +116,9 @@ fn to_text(step: &TracedRows) -> String {
         "{arrow}{location} (written by {scenario}), by {}",
         step.key.join(", ")
     )];
+    if step.depth > 0 && !rows.table.rows.is_empty() {
+        lines.push("    upstream rows with this key; they may not have contributed\n".to_owned());
+    }
 
     let width = rows
         .table

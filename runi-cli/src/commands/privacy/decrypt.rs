@@ -172,6 +172,8 @@ impl PlaintextFile {
         }
         // Only the user can read temporary files, and the rename keeps their permissions.
         let file = NamedTempFile::new_in(folder).map_err(CommandError::io("create", path))?;
+        crate::interrupt::remove_on_exit(file.path());
+
         Ok(Self {
             path: path.to_owned(),
             file,

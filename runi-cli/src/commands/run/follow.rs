@@ -1,7 +1,7 @@
 //! `runi run --follow`: keeps streams running, and prints a line for each batch.
 
 use crate::cli::GlobalArgs;
-use crate::commands::run::{RunArgs, print_errors, print_retry};
+use crate::commands::run::{RunArgs, print_conflict_retry, print_errors, print_retry};
 use crate::error::{CommandError, Exit};
 use crate::render::profile::profile_table;
 use crate::render::run::batch_line;
@@ -99,6 +99,10 @@ pub(crate) fn exec(
 
     let failure = follow_all(pipelines, options, &mut |outcome, wait| {
         exports.batch(&outcome.record);
+        if !is_json && print_conflict_retry(&outcome, wait, shell) {
+            return;
+        }
+
         print_batch(&outcome, is_json, shell);
         print_errors(&outcome, global, shell);
         if let Some(wait) = wait {

@@ -397,11 +397,12 @@ pub(crate) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
         });
 }
 
-/// Returns a flag that the first interrupt sets. A second interrupt exits the process.
+/// Returns a flag that the first interrupt sets. A second interrupt exits the process. This replaces
+/// the handler of [`crate::interrupt`].
 pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
     let interrupt = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&interrupt);
-    // This fails only if there already is a handler, and nothing else in this process sets one.
+    // This fails only if `ctrlc` already has a handler, and nothing else in this process sets one.
     let _ = ctrlc::set_handler(move || {
         if flag.swap(true, Relaxed) {
             std::process::exit(130);
@@ -423,6 +424,30 @@ fn print_errors(outcome: &RunOutcome, global: &GlobalArgs, shell: &Shell) {
     for error in outcome.log_error.iter().chain(&outcome.error) {
         failure::print_error(error, global, shell);
     }
+}
+
+/// Prints a note if the attempt has only lost a race with another writer and will be repeated.
+/// Returns whether it did, in which case the caller does not report a failure.
+pub(super) fn print_conflict_retry(
+    outcome: &RunOutcome,
+    retry_in: Option<Duration>,
+    shell: &Shell,
+) -> bool {
+    let is_retried_conflict = retry_in.is_some()
+        && outcome.log_error.is_none()
+        && matches!(
+            outcome.error,
+            Some(runi_engine::EngineError::Storage(
+                runi_io::StorageError::Conflict { .. }
+            ))
+        );
+
+    if is_retried_conflict {
+        let name = run_name(&outcome.record.slug, outcome.record.interval.as_ref());
+        let text = format!("`{name}`, because another writer committed first");
+        shell.status(StatusTone::Note, "Retrying", &text);
+    }
+    is_retried_conflict
 }
 
 pub(super) fn print_retry(slug: &str, wait: Duration, shell: &Shell) {

@@ -134,6 +134,9 @@ impl<'a> RunReporter<'a> {
         self.running.retain(|(slug, ..)| *slug != pipeline.slug);
         self.live.finished(&pipeline.slug);
         self.exports.finished(record, retry_in.is_some());
+        if super::print_conflict_retry(outcome, retry_in, self.shell) {
+            return;
+        }
 
         if self.global.verbose > 0 {
             self.print(&to_text(record));

@@ -56,20 +56,42 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    let run = cancel(&found)?;
-    match run.cancelled_by.is_empty() {
-        true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),
-        false => shell.status(
-            StatusTone::Good,
-            "Cancelled",
-            &format!("`{}`", run.scenario),
-        ),
+    let is_named = found.scenario == args.run;
+    let runs = if is_named && found.part_of == found.scenario {
+        let parts = unfinished(&cluster, &found)?;
+        with_awaited(found, parts)
+    } else {
+        vec![found]
+    };
+
+    for run in &runs {
+        let run = cancel(run)?;
+        match run.cancelled_by.is_empty() {
+            true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),
+            false => shell.status(
+                StatusTone::Good,
+                "Cancelled",
+                &format!("`{}`", run.scenario),
+            ),
+        }
     }
     Ok(Exit::Ok)
 }
 
-/// The unfinished runs of the same scenario, newest first, so that cancelling one does not start
-/// the next.
+/// A run, followed by those of `others` that it waits for, directly or through each other.
+fn with_awaited(run: Run, mut others: Vec<Run>) -> Vec<Run> {
+    let mut runs = vec![run];
+    while let Some(at) = others
+        .iter()
+        .position(|other| runs.iter().any(|run| run.after.contains(&other.id)))
+    {
+        runs.push(others.swap_remove(at));
+    }
+    runs
+}
+
+/// The unfinished runs of the same scenario and of its parts, newest first, so that cancelling one
+/// does not start the next.
 fn unfinished(cluster: &ClusterSession, like: &Run) -> Result<Vec<Run>, CommandError> {
     let mut request = ListRunsRequest {
         workspace: like.workspace.clone(),

@@ -12,7 +12,6 @@ use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::intervals;
 use crate::render;
-use crate::render::status::interval_range;
 use crate::render::text::{duration, number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
@@ -22,11 +21,12 @@ use runi_api::json;
 use runi_api::v1::ListRunsRequest;
 use runi_engine::status::{IntervalSpan, ScenarioState};
 use runi_io::run_log::{LogContents, RunLog};
-use runi_lang::workspace::DEFAULT_ENVIRONMENT;
+use runi_lang::workspace::{DEFAULT_ENVIRONMENT, MissingRequirements};
 use runi_model::diagnostics::nearest;
 use runi_model::interval::{Interval, IntervalUnit, gaps};
+use runi_model::name::slug;
 use runi_model::record::{RunRecord, RunStatus};
-use runi_model::text::quoted;
+use runi_model::text::{interval_range, quoted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
@@ -105,6 +105,22 @@ impl RunsCommand {
     }
 }
 
+/// Tells a misspelled name from a scenario that has not run yet.
+fn require_scenario(name: &str, global: &GlobalArgs) -> Result<(), CommandError> {
+    // The directory in which an artifact ran has a log, but no workspace.
+    let Ok((workspace, report)) = workspace::check(global) else {
+        return Ok(());
+    };
+
+    workspace.runnable(
+        &*workspace::engine(),
+        &report,
+        &[name.to_owned()],
+        MissingRequirements::Allow,
+    )?;
+    Ok(())
+}
+
 pub(super) fn exec(
     args: &RunsArgs,
     global: &GlobalArgs,
@@ -142,13 +158,16 @@ pub(super) fn exec(
     }
     if let Some(wanted) = &args.scenario {
         let known = &selection.known_slugs;
-        // In JSON, an empty list is a valid result.
+        // In JSON, an empty list is a valid result for a scenario that exists.
         if records.is_empty() && !known.is_empty() && args.format == DataFormat::Human {
             let error = CommandError::usage(format!("the log has no run of `{wanted}`"));
             return Err(error.suggest(
                 nearest(wanted, known),
                 format!("the log has runs of {}", quoted(known)),
             ));
+        }
+        if records.is_empty() && !known.contains(wanted) {
+            require_scenario(wanted, global)?;
         }
     }
     if args.format == DataFormat::Human && selection.has_gaps() {
@@ -260,7 +279,10 @@ impl RunSelection<'_> {
         self.known_slugs.insert(record.slug.clone());
 
         let is_named = |name: &str| {
-            record.slug == name || record.scenario == name || record.run_id.starts_with(name)
+            record.slug == name
+                || record.scenario == name
+                || record.part_of.as_ref().is_some_and(|it| *it == slug(name))
+                || record.run_id.starts_with(name)
         };
         if !self.name.is_none_or(is_named) {
             return false;

@@ -1,6 +1,6 @@
 //! `runi runs trigger`: starts or backfills deployed scenarios.
 
-use crate::cli::GlobalArgs;
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::{ClusterSession, idempotent};
 use crate::commands::apply::report_started;
 use crate::error::{CommandError, Exit};
@@ -51,6 +51,9 @@ pub(crate) struct TriggerArgs {
     /// Wait for runs to finish and streams to catch up
     #[arg(long)]
     pub wait: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
 }
 
 /// The workspace and environment of a deployment. `name` defaults to the current workspace.
@@ -97,7 +100,7 @@ pub(super) fn exec(
         accept_changes: args.accept_changes,
     });
     let response = cluster.call(async |client| client.start_runs(request()).await)?;
-    report_started(&cluster, &response.runs, args.wait, shell)
+    report_started(&cluster, &response.runs, args.wait, args.format, shell)
 }
 
 /// Only an agent can reach the tables, so this command cannot count their rows.

@@ -2,7 +2,7 @@
 
 use super::events::WatchReporter;
 use crate::cli::GlobalArgs;
-use crate::commands::run::{not_run_reason, print_retry};
+use crate::commands::run::{not_run_reason, print_conflict_retry, print_retry};
 use crate::comparison;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
@@ -106,6 +106,10 @@ pub(super) fn run(
         RunnerEvent::Finished {
             outcome, retry_in, ..
         } => {
+            if print_conflict_retry(outcome, retry_in, events.shell) {
+                return;
+            }
+
             events.run(outcome);
             if let Some(wait) = retry_in {
                 print_retry(&outcome.record.slug, wait, events.shell);

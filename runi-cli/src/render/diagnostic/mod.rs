@@ -9,7 +9,9 @@ use miette::{
     ThemeStyles,
 };
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, Severity};
+use runi_model::diagnostic::{
+    Applicability, Diagnostic, DiagnosticLabel, DiagnosticSpan, Severity,
+};
 use runi_model::diagnostics::workspace::LITERAL_SECRET;
 use std::fmt;
 
@@ -166,25 +168,41 @@ impl MietteReport {
             help: Some(help.join("\n")).filter(|help| !help.is_empty()),
             source: own_excerpt,
             labels,
-            related: elsewhere
-                .into_iter()
-                .map(|label| {
-                    let mut labels: Vec<LabeledSpan> = source_span(&label.span)
-                        .map(|span| LabeledSpan::new_primary_with_span(None, span))
-                        .into_iter()
-                        .collect();
-                    Self {
-                        message: label.message.clone(),
-                        code: String::new(),
-                        severity: miette::Severity::Advice,
-                        help: None,
-                        source: excerpt(&label.span, source, &mut labels),
-                        labels,
-                        related: Vec::new(),
-                    }
-                })
-                .collect(),
+            related: Self::related_reports(&elsewhere, source),
         }
+    }
+
+    /// One report for each span in another file, with the messages of all labels at that span.
+    fn related_reports(
+        labels: &[&DiagnosticLabel],
+        source: &dyn Fn(&str) -> Option<String>,
+    ) -> Vec<Self> {
+        let mut messages: Vec<(&DiagnosticSpan, String)> = Vec::new();
+        for label in labels {
+            match messages.iter_mut().find(|(span, _)| **span == label.span) {
+                Some((_, message)) => message.extend(["; ", label.message.as_str()]),
+                None => messages.push((&label.span, label.message.clone())),
+            }
+        }
+
+        messages
+            .into_iter()
+            .map(|(span, message)| {
+                let mut labels: Vec<LabeledSpan> = source_span(span)
+                    .map(|span| LabeledSpan::new_primary_with_span(None, span))
+                    .into_iter()
+                    .collect();
+                Self {
+                    message,
+                    code: String::new(),
+                    severity: miette::Severity::Advice,
+                    help: None,
+                    source: excerpt(span, source, &mut labels),
+                    labels,
+                    related: Vec::new(),
+                }
+            })
+            .collect()
     }
 }
 

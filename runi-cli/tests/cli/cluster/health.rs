@@ -38,9 +38,8 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.run(root, &["apply", "--wait"]);
-    ["bob", "dan"]
-        .iter()
-        .for_each(|name| cluster.add_account(root, name));
+    cluster.add_account(root, "bob");
+    cluster.add_account(root, "dan");
     for day in &[2, 1, 0].map(day) {
         cluster.run(
             root,
@@ -94,6 +93,8 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
             && offered.contains("Given the file of the day")
     );
     assert!(!cluster.page("dan", &page).1.contains("<form"));
+    assert!(offered.contains("last checked its storage"));
+    assert!(found["out/load"]["observed"].is_string());
 
     write_day(&space, 1, 1, 1);
     let scenario = format!("back={page}&workspace=chain&environment=dev&scenario=load");
@@ -230,9 +231,8 @@ fn a_pending_plan_shows_the_diff_of_visible_herds_and_can_be_approved() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    ["bob", "dan"]
-        .iter()
-        .for_each(|name| cluster.add_account(root, name));
+    cluster.add_account(root, "bob");
+    cluster.add_account(root, "dan");
 
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     space.replace("features/all.dsl", "out/theirs.csv", "out/private.csv");

@@ -6,9 +6,7 @@ use crate::deploy::storage::release_pins;
 use crate::scheduling::runs::{add_event, change, mark_lost, mark_not_started};
 use crate::scheduling::usage::end_attempt;
 use crate::server::cluster::Cluster;
-use crate::store::Transaction;
-use crate::store::runs::{RUNS, active_runs, agents_of, log_table};
-use crate::store::table::{Plain, TableRow};
+use crate::store::runs::{RUNS, active_runs, agents_of, append_log};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use prost::Message;
@@ -22,8 +20,6 @@ use std::time::{Duration, Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// The maximum log size per attempt, in bytes. The rest is dropped.
-const MAX_LOG: u64 = 4 << 20;
 /// The maximum size of a log chunk, in bytes.
 const MAX_PART: usize = 256 << 10;
 /// The maximum size of a run record, in bytes.
@@ -219,21 +215,7 @@ impl api::agents_server::Agents for AgentsService {
             )));
         }
 
-        let table = log_table(&run.id).under(&format!("{:04}", run.attempt));
-        let last = table.rows_before(&self.0.barn, "", 1)?;
-        let end = |last: &TableRow<String, Plain>| {
-            Some(last.id().parse::<u64>().ok()? + last.bytes.len() as u64)
-        };
-
-        // Appending is idempotent, because agents retry after a lost response.
-        let is_next = offset == last.first().and_then(end).unwrap_or_default();
-        if is_next && offset + text.len() as u64 <= MAX_LOG {
-            let key = table.key(&format!("{offset:012}"));
-            self.0
-                .barn
-                .commit(Transaction::default().require(&key, 0).put(&key, &text))
-                .await?;
-        }
+        append_log(&self.0.barn, &run, offset, text).await?;
         Ok(Response::new(api::Acknowledged {}))
     }
 

@@ -205,6 +205,7 @@ pub(super) async fn list_scenarios(
                 workspace: deployment.workspace.clone(),
                 environment: deployment.environment.clone(),
                 name: name.clone(),
+                part_of: deployed.part_of.clone().unwrap_or_default(),
                 herd: deployed.herd.clone(),
                 artifact: deployment.artifact.clone(),
                 last_run,

@@ -178,6 +178,7 @@ pub(super) async fn start_runs(
         declared.extend(find_herd(&cluster.barn, herd)?.map(|found| (herd.name(), found)));
     }
 
+    let flags = flags.with_parts(&deployment);
     flags.check(&deployment).map_err(invalid_argument)?;
 
     let ids = RUNS.new_ids(&cluster.barn)?;
@@ -234,7 +235,7 @@ pub(super) async fn list_runs(
     } = request.into_inner();
     let is_wanted = |run: &Run| {
         (workspace.is_empty() || run.workspace == workspace)
-            && (scenario.is_empty() || run.scenario == scenario)
+            && (scenario.is_empty() || run.scenario == scenario || run.part_of == scenario)
     };
 
     cluster.barn.catch_up().await?;
@@ -542,7 +543,7 @@ fn slug_selector(selector: &str) -> String {
 }
 
 /// Resolves selectors to scenario names. `NAME+` includes everything downstream, and an empty list
-/// selects the whole deployment.
+/// selects the whole deployment. A scenario includes its materialized steps.
 fn select_scenarios(
     cluster: &Cluster,
     caller: &Caller,
@@ -592,7 +593,7 @@ fn select_scenarios(
     {
         chosen.remove(name);
     }
-    Ok(chosen)
+    Ok(deployment.with_parts(chosen))
 }
 
 /// Adds the audit record for manually started runs. `during` describes their intervals.

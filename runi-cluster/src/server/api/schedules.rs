@@ -72,7 +72,8 @@ pub(super) async fn pause_schedules(
         if chosen.is_empty() {
             return Err(missing());
         }
-        chosen.retain(|name, _| scenarios.is_empty() || scenarios.contains(name));
+        let named = deployment.with_parts(scenarios.iter().cloned().collect());
+        chosen.retain(|name, _| named.is_empty() || named.contains(*name));
 
         let mut transaction = Transaction::default().require(&key, revision);
         let mut changed: BTreeMap<&String, Vec<&str>> = BTreeMap::new();

@@ -43,6 +43,13 @@ enum OutputKind {
 }
 
 impl OutputKind {
+    fn state_file(self, output: &Path) -> StateFile {
+        match self {
+            Self::File => StateFile::of_file(output),
+            Self::Directory => StateFile::of_directory(output),
+        }
+    }
+
     fn list(self, stores: &ObjectStores, output: &Path) -> Result<Vec<ListedFile>, StorageError> {
         match self {
             Self::File => Ok(find_file(stores, output)?.into_iter().collect()),
@@ -60,11 +67,7 @@ struct Observation {
 
 impl Observation {
     fn of(stores: &ObjectStores, output: &Path, kind: OutputKind) -> Result<Self, StorageError> {
-        let file = match kind {
-            OutputKind::File => StateFile::of_file(output),
-            OutputKind::Directory => StateFile::of_directory(output),
-        };
-
+        let file = kind.state_file(output);
         let mut document = file.read(stores)?;
         let mut listings = 1;
         loop {
@@ -310,6 +313,7 @@ pub(crate) struct FileTarget {
     output: PathBuf,
     kind: OutputKind,
     is_per_interval: bool,
+    is_erasure: bool,
     writer: Option<StateWriter>,
     counter: RowCounter,
     interrupt: Arc<AtomicBool>,
@@ -331,6 +335,7 @@ impl FileTarget {
                 OutputKind::Directory
             },
             is_per_interval: spec.path_template.is_some(),
+            is_erasure: spec.dataset.is_erasure,
             writer: StateWriter::open(stores, spec, output)?,
             counter: RowCounter::new(spec),
             interrupt: Arc::clone(&spec.interrupt),
@@ -367,12 +372,17 @@ impl FileTarget {
         let Self { stores, output, .. } = self;
 
         let (diff, plan) = match &self.writer {
-            None if self.kind == OutputKind::File => (FileDiff::default(), FilePlan::Anonymous),
+            None if self.kind == OutputKind::File && !self.is_erasure => {
+                (FileDiff::default(), FilePlan::Anonymous)
+            }
             None => {
                 let observed = Observation::of(stores, output, self.kind)?;
+                // The next run must still notice that another tool has changed a single file.
+                let is_replaced = self.kind == OutputKind::File
+                    && observed.diff.integrity != RowIntegrity::Intact;
                 let plan = match &observed.document.state {
-                    Some(state) => FilePlan::Rewrite(Witness::of(Some(state))),
-                    None => FilePlan::Anonymous,
+                    Some(state) if !is_replaced => FilePlan::Rewrite(Witness::of(Some(state))),
+                    _ => FilePlan::Anonymous,
                 };
                 (observed.diff, plan)
             }
@@ -410,7 +420,7 @@ impl FileTarget {
 enum FilePlan {
     /// There is no state.
     Anonymous,
-    /// An anonymous sink replaces the partitions of a dataset, as an erasure does.
+    /// An anonymous sink replaces the files of a dataset, as an erasure does.
     Rewrite(Witness),
     /// The output has these rows, and its state is up to date.
     Unchanged,
@@ -550,9 +560,12 @@ impl FileLoad<'_> {
         let (planned, spec) = match (self.plan, &target.writer) {
             (FilePlan::Load(planned), Some(writer)) => (*planned, &writer.spec),
             (FilePlan::Rewrite(witness), _) => {
-                let file = StateFile::of_directory(&target.output);
+                let file = target.kind.state_file(&target.output);
                 file.check_writable(&target.interrupt)?;
-                let commit = RewriteCommit::new(file, &witness, &self.diff, written, removed);
+                let mut commit = RewriteCommit::new(file, &witness, &self.diff, written, removed);
+                if target.kind == OutputKind::Directory {
+                    commit.plan_claim();
+                }
                 return Ok(Some(StateStep::Rewrite(Box::new(commit))));
             }
             _ => return Ok(None),

@@ -162,7 +162,7 @@ pub(crate) fn record_erasure(
     })
 }
 
-/// An erasure rewrites a single file without committing a state, because its next run replaces it.
+/// The rewrite of a single file commits no state if another tool has changed the file.
 fn forget_ranges_of_file(stores: &ObjectStores, output: &Path) -> Result<(), StorageError> {
     let file = StateFile::of_file(output);
     if file.read(stores)?.state.is_none() {

@@ -1,7 +1,7 @@
-//! Records an erasure in the state of a partitioned directory.
+//! Records an erasure in the state of a file or a partitioned directory.
 //!
 //! An erasure rewrites the files without being a load. Unless the witness follows, they would count
-//! as restored, and their intervals would be loaded again.
+//! as modified or restored, and their rows would be loaded again.
 
 use super::claim::{Claim, ClaimScope};
 use super::witness::{FileDiff, FileEntry, Witness, key_of};
@@ -17,7 +17,8 @@ use uuid::Uuid;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RewriteCommit {
     pub(super) file: StateFile,
-    claim: Claim,
+    /// `None` for a single file.
+    claim: Option<Claim>,
     files: Vec<RewrittenFile>,
 }
 
@@ -61,22 +62,34 @@ impl RewriteCommit {
             });
         }
 
-        let keys: BTreeSet<Fingerprint> = files.iter().map(|file| file.key).collect();
-        let claim = Claim {
+        Self {
+            file,
+            claim: None,
+            files,
+        }
+    }
+
+    /// Makes [`Self::begin`] claim the files.
+    pub(super) fn plan_claim(&mut self) {
+        let keys: BTreeSet<Fingerprint> = self.files.iter().map(|file| file.key).collect();
+        self.claim = Some(Claim {
             commit: Uuid::now_v7(),
             writer: String::new(),
             interval: None,
             load: None,
             scope: ClaimScope::Files(keys),
-        };
-        Self { file, claim, files }
+        });
     }
 
     /// Claims the files before they change.
     pub(super) fn begin(&self, stores: &ObjectStores) -> Result<(), StorageError> {
+        let Some(claim) = &self.claim else {
+            return Ok(());
+        };
+
         self.file.update(stores, |document| {
-            if !document.claims.contains(&self.claim) {
-                document.claims.push(self.claim.clone());
+            if !document.claims.contains(claim) {
+                document.claims.push(claim.clone());
             }
         })
     }
@@ -92,7 +105,8 @@ impl RewriteCommit {
     }
 
     fn record(&self, document: &mut StateDocument, stamps: &[Option<Fingerprint>]) {
-        document.claims.retain(|claim| *claim != self.claim);
+        let own = self.claim.as_ref();
+        document.claims.retain(|claim| Some(claim) != own);
         let Some(state) = &mut document.state else {
             return;
         };

@@ -57,9 +57,8 @@ impl Fixture {
                     column("id", DataType::Int64),
                     column("note", DataType::String),
                 ],
-                key: Vec::new(),
                 partition: self.partition.clone(),
-                format: None,
+                ..DatasetLayout::default()
             },
             deletes: DeletePolicy {
                 allows_empty: false,

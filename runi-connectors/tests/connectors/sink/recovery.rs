@@ -461,6 +461,7 @@ fn a_commit_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
             error.code() == "E0812" && error.to_string().contains(".runi/commits/"),
             "{error}"
         );
+        assert!(error.to_string().contains("can be lost"), "{error}");
         assert!(opened(root.path(), &csv("out/unrelated.csv")).is_ok());
     }
     std::fs::remove_file(&directory).unwrap();

@@ -67,7 +67,7 @@ pub(super) struct SinkKinds {
     pub(super) upserts: bool,
     /// Whether each sink keeps one row, or one history, for each key of its contract.
     pub(super) only_merges: bool,
-    /// Whether each sink has `delete=`, and is no history, which would need the time of a delete.
+    /// Whether each sink has `delete=`.
     pub(super) applies_deletes: bool,
 }
 
@@ -96,9 +96,7 @@ impl SinkKinds {
 
         Self {
             only_merges: !accumulates && data_sinks.all(is_merge),
-            applies_deletes: modes().all(|mode| {
-                matches!(mode, WriteMode::Replace { .. }) && mode.requested_delete().is_some()
-            }),
+            applies_deletes: modes().all(|mode| mode.requested_delete().is_some()),
             appends: accumulates || modes().any(|mode| *mode == WriteMode::Append),
             upserts: !accumulates && modes().any(|mode| *mode != WriteMode::Append),
         }

@@ -16,6 +16,14 @@ Contract: Shop
   shop  string  @required
   city  string  @required
 
+Contract: RecentSale
+  @freshness(1d, on=sold)
+
+  id    int64      @required
+  sold  timestamp
+
+  @rule(on_fail=warn) \"early\": id < 5
+
 Contract: CheckedSale
   @references(shop, Shop.shop)
 
@@ -170,4 +178,27 @@ fn duplicates_of_a_materialized_step_still_fail_the_run() {
     for body in [body.replace("@materialize", ""), body] {
         fixture(&body).run_all().fails();
     }
+}
+
+#[test]
+fn the_contract_of_a_materialized_step_is_checked_once() {
+    let fixture = fixture(&format!(
+        r#"{SOURCE}
+  @step(name=Recent)
+    @do   select id, cast(day as timestamp) as sold from sales
+    @materialize(contract=RecentSale)
+  @sink(type=csv, path="results/recent.csv")"#
+    ));
+
+    fixture.run_all().succeeds();
+
+    let records = fixture.records();
+    let mut warnings = Vec::new();
+    for stage in records.iter().flat_map(|record| &record.stages) {
+        let violated = stage.rules.iter().filter(|rule| rule.rows > 0);
+        let early = violated.filter(|rule| rule.title == "early");
+        warnings.extend(early.map(|rule| (stage.name.as_str(), rule.rows)));
+    }
+    assert_eq!(warnings, [("Recent:contract", 2)]);
+    assert!(records.iter().all(|record| record.verdicts.is_empty()));
 }

@@ -59,7 +59,14 @@ impl IncrementAnalysis<'_, '_, '_> {
         let (first_view, losses) = retracted_losses(sink, identity);
         let mut seen = BTreeSet::new();
         views.retain(|view| view.view >= first_view && seen.insert(view.values.clone()));
-        views.retain(|view| losses.iter().any(|loss| loss.view > view.view));
+
+        // A source drops a delete that violates its contract, and delivers only the key.
+        let is_by_row = matches!(identity, Identity::Declared | Identity::SourceKey);
+        let takes_bare_keys = is_by_row && node.mode.is_unordered_replace();
+        views.retain(|view| {
+            losses.iter().any(|loss| loss.view > view.view)
+                || takes_bare_keys && self.reads_deletes(view.view)
+        });
 
         let is_covered = |loss: &&RowLoss| views.iter().any(|view| view.view < loss.view);
         let mut filters = losses.iter().filter(|loss| loss.kind == LossKind::Filter);
@@ -67,6 +74,13 @@ impl IncrementAnalysis<'_, '_, '_> {
             self.report_unknown_key(sink, node);
         }
         views.into_iter().map(|view| view.input).collect()
+    }
+
+    /// Whether a view is a source with `deleted=`.
+    pub(super) fn reads_deletes(&self, view: usize) -> bool {
+        let endpoint = self.checker.endpoints.get(view);
+        let location = endpoint.and_then(|endpoint| endpoint.location.as_ref());
+        location.is_some_and(|location| location.shape.deleted.is_some())
     }
 
     /// The keys of the sources that still identify the rows of a sink.

@@ -11,6 +11,7 @@ use crate::check::location::{ResolvedEndpoint, SinkMode};
 use crate::check::sinks::CheckedSink;
 use runi_model::contract::{DuplicatePolicy, OnFail};
 use runi_model::diagnostic::DiagnosticSpan;
+use runi_model::diagnostics::names::connector_argument;
 use runi_model::diagnostics::quoted_list;
 use runi_model::diagnostics::sinks::{not_incremental, repeated_append, shared_by_intervals};
 use runi_model::diagnostics::streams::not_in_stream;
@@ -127,6 +128,7 @@ impl IncrementAnalysis<'_, '_, '_> {
         }
 
         let errors_before = self.checker.ctx.error_count();
+        self.check_time_of_deletes(&sink, node);
         match self.batching {
             Batching::Stream => return self.check_stream_options(&sink),
             Batching::Checkpoint if !sink.is_self_maintained() => self.check_new_rows(&sink, node),
@@ -147,6 +149,25 @@ impl IncrementAnalysis<'_, '_, '_> {
             if let Some(error) = unordered.filter(|_| ctx.error_count() == errors_before) {
                 ctx.emit(error);
             }
+        }
+    }
+
+    /// Reports a history that would take the time of a delete from its row. In a change data feed,
+    /// that row is the last version, which would then end where it begins.
+    fn check_time_of_deletes(&self, sink: &SinkFlow<'_>, node: &SinkNode) {
+        let mut sources = sink.rows.flow.increments.iter();
+        let closes_versions = sink.is_history()
+            && node.mode.requested_delete().is_some()
+            && sources.any(|source| self.reads_deletes(*source));
+        let start = sink.rows.column(VALID_FROM);
+        let is_time_of_row = start.is_some_and(|start| !start.reads.is_empty());
+
+        if closes_versions && is_time_of_row {
+            self.checker.ctx.emit(connector_argument(
+                sink.span.clone(),
+                "a deleted row of a change data feed does not have the time of its delete",
+                "start and end the versions at the time of the run: `now() as valid_from`",
+            ));
         }
     }
 

@@ -46,6 +46,12 @@ pub const DEFAULT_ENCRYPTION_KEY: &str = "secret://workspace/encryption-key";
 /// The supported editions. The first one is the default, so that a new one changes no workspace.
 pub const EDITIONS: &[&str] = &["2026"];
 
+/// The `[workspace]` table of a new workspace. It has a version, which publishing requires.
+#[must_use]
+pub fn initial_text(name: &str) -> String {
+    format!("[workspace]\nname = {name:?}\nversion = \"0.1.0\"\n")
+}
+
 /// The settings in `Runi.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkspaceManifest {

@@ -6,7 +6,6 @@ use crate::functions::bounded::CONCAT;
 use crate::functions::checked::{CHECKED, is_nonzero_literal};
 use crate::functions::durations::TO_INTERVAL;
 use crate::functions::interval_length::INTERVAL_LENGTH;
-use crate::functions::local_time::AT_TIME_ZONE;
 use crate::functions::registry::null_only_from_arguments;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -48,62 +47,111 @@ const NULL_WITHOUT_VALUES: &[&str] = &[
     "sum",
 ];
 
-/// Functions that return their first argument in another form, or some of its items, fields or
-/// entries. The other arguments only select or arrange them.
-const CONTAIN_FIRST_ARGUMENT: &[&str] = &[
-    AT_TIME_ZONE,
-    "array_any_value",
-    "array_compact",
-    "array_distinct",
-    "array_element",
-    "array_except",
-    "array_max",
-    "array_min",
-    "array_pop_back",
-    "array_pop_front",
-    "array_remove",
-    "array_remove_n",
-    "array_repeat",
-    "array_reverse",
-    "array_slice",
-    "array_sort",
-    "arrow_cast",
-    "arrow_try_cast",
-    "cast_to_type",
-    "flatten",
-    "get_field",
-    "json",
-    "json_array_elements",
-    "json_extract",
-    "json_extract_string",
-    "json_keys",
-    "json_text",
-    "json_values",
-    "list_mode",
-    "map_entries",
-    "map_extract",
-    "map_keys",
-    "map_values",
-    "to_json",
-    "try_cast_to_type",
-    "try_json",
-    "with_metadata",
+/// Functions whose purpose is to discard information. The result of any other function, including a
+/// plugin's, is assumed to contain its arguments: see [`MaskSet::CONTAINED`].
+const LOSSY_FUNCTIONS: &[&str] = &[
+    // Tests
+    "array_has",
+    "array_has_all",
+    "array_has_any",
+    "contains",
+    "empty",
+    "ends_with",
+    "isnan",
+    "iszero",
+    "json_exists",
+    "json_valid",
+    "jsonb_contains",
+    "regexp_like",
+    "starts_with",
+    // Measures
+    "array_avg",
+    "array_distance",
+    "array_length",
+    "array_ndims",
+    "array_position",
+    "array_product",
+    "array_sum",
+    "arrow_typeof",
+    "bit_count",
+    "bit_length",
+    "cardinality",
+    "character_length",
+    "cosine_distance",
+    "find_in_set",
+    "hamming",
+    "jaccard",
+    "jaro_similarity",
+    "jaro_winkler_similarity",
+    "json_array_length",
+    "json_type",
+    "levenshtein",
+    "list_mad",
+    "list_median",
+    "octet_length",
+    "regexp_count",
+    "regexp_instr",
+    "strpos",
+    // Rounding
+    "ceil",
+    "date_bin",
+    "date_diff",
+    "date_sub",
+    "date_trunc",
+    "floor",
+    "rint",
+    "round",
+    "signum",
+    "trunc",
+    "width_bucket",
+    // Parts
+    "ascii",
+    "date_part",
+    "left",
+    "regexp_extract",
+    "regexp_substr",
+    "right",
+    "split_part",
+    "string_slice",
+    "substr",
+    "substr_index",
+    // Hashes
+    "digest",
+    "md5",
+    "sha1",
+    "sha224",
+    "sha256",
+    "sha384",
+    "sha512",
 ];
 
-/// Functions whose result can contain any of their arguments, or the items of any of them.
-const CONTAIN_ALL_ARGUMENTS: &[&str] = &[
-    "array_append",
-    "array_concat",
-    "array_intersect",
-    "array_prepend",
-    "array_replace",
-    "array_replace_n",
-    "array_resize",
-    "array_to_string",
-    "array_union",
-    "arrays_zip",
-    "map",
-    "nanvl",
+/// Like [`LOSSY_FUNCTIONS`], for aggregates without an entry in [`masks_after_aggregate`].
+const LOSSY_AGGREGATES: &[&str] = &[
+    "approx_distinct",
+    "approx_median",
+    "approx_percentile_cont",
+    "approx_percentile_cont_with_weight",
+    "bool_and",
+    "bool_or",
+    "corr",
+    "count",
+    "covar_pop",
+    "covar_samp",
+    "grouping",
+    "percentile_cont",
+    "regr_avgx",
+    "regr_avgy",
+    "regr_count",
+    "regr_intercept",
+    "regr_r2",
+    "regr_slope",
+    "regr_sxx",
+    "regr_sxy",
+    "regr_syy",
+    "stddev",
+    "stddev_pop",
+    "var",
+    "var_pop",
 ];
 
 /// The operator of an expression for its direct parts. In case of doubt, their values decide
@@ -314,6 +362,11 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
                     MaskSet::ENCRYPT
                 }
             }
+            SqlOperator::BitwiseAnd
+            | SqlOperator::BitwiseOr
+            | SqlOperator::BitwiseXor
+            | SqlOperator::BitwiseShiftLeft
+            | SqlOperator::BitwiseShiftRight => MaskSet::CONTAINED,
             _ => MaskSet::NONE,
         },
         Expr::Not(_) | Expr::Negative(_) => MaskSet::VALUE,
@@ -359,14 +412,27 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
     }
 }
 
-/// The positions of the arguments that the result of a function can contain, although no mask
-/// accepts it: see [`MaskSet::CONTAINED`].
+/// Whether the expression calls a function whose result may contain its arguments: see
+/// [`MaskSet::CONTAINED`].
+pub(super) fn may_contain_arguments(expr: &Expr) -> bool {
+    let Expr::ScalarFunction(function) = expr else {
+        return false;
+    };
+
+    match (function.name(), function.args.first()) {
+        // `epoch` and `epoch_us` return the whole time as a number.
+        ("date_part", Some(unit)) => is_text(unit, &["epoch"]) || literal_text(unit).is_none(),
+        ("date_diff", Some(unit)) => is_text(unit, &["microsecond"]),
+        (name, _) => !LOSSY_FUNCTIONS.contains(&name),
+    }
+}
+
+/// For a function that looks up or chooses a value, the positions of the arguments that its result
+/// can contain. The others only select the value.
 pub(super) fn contained_arguments(name: &str) -> Option<Range<usize>> {
     match name {
-        // The first argument is only tested for null.
+        "array_element" | "get_field" | "map_extract" => Some(0..1),
         "nvl2" => Some(1..3),
-        _ if CONTAIN_FIRST_ARGUMENT.contains(&name) => Some(0..1),
-        _ if CONTAIN_ALL_ARGUMENTS.contains(&name) => Some(0..usize::MAX),
         _ => None,
     }
 }
@@ -473,10 +539,10 @@ pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
             .or(MaskSet::VALUE)
             .or(MaskSet::ALONE),
         "array_agg" | "string_agg" => MaskSet::VALUE.or(MaskSet::ALONE),
-        "any_value" => MaskSet::CONTAINED,
         "avg" | "median" => MaskSet::GENERALISE.or(MaskSet::ENCRYPT),
         "sum" => MaskSet::ENCRYPT,
-        _ => MaskSet::NONE,
+        _ if LOSSY_AGGREGATES.contains(&name) => MaskSet::NONE,
+        _ => MaskSet::CONTAINED,
     }
 }
 

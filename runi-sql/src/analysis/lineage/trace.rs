@@ -4,7 +4,8 @@ use super::PlanLineage;
 use super::column::{LineageScopes, PlanColumn, SourceColumns, compose, find_column, merge};
 use super::operators::{
     aggregate, compared_with_blank, contained_arguments, makes_blank_null, masks_after,
-    masks_after_aggregate, null_with, operator, reads_other_rows, without_wrappers,
+    masks_after_aggregate, may_contain_arguments, null_with, operator, reads_other_rows,
+    without_wrappers,
 };
 use crate::analysis::nulls::is_not_null_literal;
 use datafusion::arrow::datatypes::DataType;
@@ -210,7 +211,8 @@ impl PlanLineage {
                 } else {
                     how
                 };
-                let rule = (operator(other), masks_after(other));
+                let contained = contained_if(may_contain_arguments(other));
+                let rule = (operator(other), masks_after(other).or(contained));
                 // The closure never returns an error.
                 let _ = other.apply_children(|part| {
                     self.read(rule, part, scopes, how, into);
@@ -230,8 +232,8 @@ impl PlanLineage {
     ) -> PlanColumn {
         let condition =
             |is_contained| Dependence::new(Influence::Conditional, contained_if(is_contained));
-        let returns_items = matches!(function, "array_filter" | "array_first");
-        let returns_body = function == "array_transform";
+        let returns_items = !matches!(function, "array_any_match" | "array_transform");
+        let returns_body = !matches!(function, "array_any_match" | "array_filter" | "array_first");
 
         let items = self.lineage_of(list, scopes, Influence::Identity);
         let mut result = PlanColumn::default();

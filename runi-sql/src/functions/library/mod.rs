@@ -2,7 +2,8 @@
 //!
 //! To add one, prefer an alias or a macro in [`macros`], which inherits the types, the nullability and the
 //! privacy rules of its body. Otherwise write a `Kernel`: unless the registry lists it as total, the
-//! analyses assume that it can fail, and that it reveals its arguments.
+//! analyses assume that it can fail, and that it reveals its arguments. `@release` covers its result only if
+//! the lineage analysis lists it as lossy.
 //!
 //! Then run the tests with `UPDATE=1` to regenerate `docs/reference/functions.md`.
 

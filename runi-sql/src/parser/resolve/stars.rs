@@ -1,14 +1,14 @@
 //! Expands DuckDB's [star expressions](https://duckdb.org/docs/stable/sql/expressions/star) that the planner
-//! lacks: `columns(…)` and `* rename`.
+//! lacks: `columns(…)`, `* rename`, and `* exclude` or `* replace` over a join with `using`.
 
 use super::scope::{Scope, quoted, respell};
 use super::{Resolver, single_ident, wildcard};
 use crate::parser::row_comparisons::balanced;
 use crate::parser::template::{Rewritten, string_of};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query,
-    RenameSelectItem, Select, SelectItem, SelectItemQualifiedWildcardKind, Spanned, VisitMut,
-    VisitorMut, WildcardAdditionalOptions,
+    BinaryOperator, ExcludeSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, Query, RenameSelectItem, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, Spanned, VisitMut, VisitorMut, WildcardAdditionalOptions,
 };
 use regex::Regex;
 use std::ops::ControlFlow;
@@ -25,11 +25,11 @@ impl Resolver<'_, '_> {
                         |(name, expr): (String, Expr)| (alias.value.replace("\\0", &name), expr);
                     copies.map(|copies| named(copies.into_iter().map(rename).collect()))
                 }
-                SelectItem::Wildcard(options) => self.rename(None, options)?,
+                SelectItem::Wildcard(options) => self.star_items(None, options)?,
                 SelectItem::QualifiedWildcard(
                     SelectItemQualifiedWildcardKind::ObjectName(table),
                     options,
-                ) => self.rename(single_ident(table), options)?,
+                ) => self.star_items(single_ident(table), options)?,
                 _ => None,
             };
             select
@@ -71,18 +71,20 @@ impl Resolver<'_, '_> {
         Ok(Some(copies))
     }
 
-    /// The items of a `*` with `rename`.
-    fn rename(
+    /// The items of a `*` that the planner cannot expand. `None` for any other.
+    fn star_items(
         &self,
         mut table: Option<&mut Ident>,
         options: &mut WildcardAdditionalOptions,
     ) -> Rewritten<Option<Vec<SelectItem>>> {
-        let (Some(renames), Some(scope)) = (options.opt_rename.take(), self.scopes.last()) else {
+        let Some(scope) = self.scopes.last() else {
             return Ok(None);
         };
-        let mut renames = match renames {
-            RenameSelectItem::Single(rename) => vec![rename],
-            RenameSelectItem::Multiple(renames) => renames,
+        let mut renames = match options.opt_rename.take() {
+            Some(RenameSelectItem::Single(rename)) => vec![rename],
+            Some(RenameSelectItem::Multiple(renames)) => renames,
+            None if table.is_none() && modifies_using_join(scope, options) => Vec::new(),
+            None => return Ok(None),
         };
 
         let columns = wildcard(scope, table.as_deref_mut(), options);
@@ -95,19 +97,64 @@ impl Resolver<'_, '_> {
             }
         }
 
-        let item = |name: &String| {
+        let item = |(at, name): (usize, &String)| {
             let mut replaced = options.opt_replace.iter().flat_map(|it| &it.items);
             let value = match (replaced.find(|it| it.column_name.value == *name), &table) {
                 (Some(replacement), _) => replacement.expr.clone(),
                 (None, Some(table)) => {
                     Expr::CompoundIdentifier(vec![(**table).clone(), quoted(name)])
                 }
-                (None, None) => Expr::Identifier(quoted(name)),
+                (None, None) => {
+                    let repetition = columns.iter().take(at).filter(|it| *it == name).count();
+                    column_reference(scope, name, repetition)
+                }
             };
             let renamed = renames.iter().find(|it| it.ident.value == *name);
             (renamed.map_or(name, |it| &it.alias.value).clone(), value)
         };
-        Ok(Some(named(columns.iter().map(item).collect())))
+        Ok(Some(named(columns.iter().enumerate().map(item).collect())))
+    }
+}
+
+/// Whether a `*` excludes or replaces columns of a join with `using`. The planner would then return
+/// a common column once for each table. An unknown name is left for the planner to report.
+fn modifies_using_join(scope: &Scope, options: &WildcardAdditionalOptions) -> bool {
+    let mut excluded = match options.opt_exclude.clone() {
+        Some(ExcludeSelectItem::Single(name)) => vec![name],
+        Some(ExcludeSelectItem::Multiple(names)) => names,
+        None => Vec::new(),
+    };
+    let excepted = options.opt_except.iter().flat_map(|except| {
+        std::iter::once(&except.first_element).chain(&except.additional_elements)
+    });
+    let replaced = options.opt_replace.iter().flat_map(|it| &it.items);
+
+    let mut names: Vec<Option<Ident>> = excluded
+        .iter_mut()
+        .map(|name| single_ident(name).cloned())
+        .collect();
+    names.extend(excepted.cloned().map(Some));
+    names.extend(replaced.map(|it| Some(it.column_name.clone())));
+
+    let is_column =
+        |name: Option<Ident>| name.is_some_and(|mut name| respell(&mut name, scope.columns()));
+    !scope.common.is_empty()
+        && !names.is_empty()
+        && !scope.columns().any(String::is_empty)
+        && names.into_iter().all(is_column)
+}
+
+/// Refers to a column of `*`, which has `repetition` earlier columns of the same name.
+fn column_reference(scope: &Scope, name: &str, repetition: usize) -> Expr {
+    let has_name = |columns: &[String]| columns.iter().any(|column| column == name);
+    let mut owners = scope.relations.iter().filter(|it| has_name(&it.columns));
+    let is_ambiguous = owners.clone().count() > 1 && !has_name(&scope.common);
+
+    match owners.nth(repetition) {
+        Some(owner) if is_ambiguous && !owner.name.is_empty() => {
+            Expr::CompoundIdentifier(vec![quoted(&owner.name), quoted(name)])
+        }
+        _ => Expr::Identifier(quoted(name)),
     }
 }
 

@@ -3,10 +3,11 @@
 use crate::cli::GlobalArgs;
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
-use crate::keys;
 use crate::shell::{Shell, StatusTone};
+use crate::{keys, workspace};
 use clap::Args;
-use runi_lang::workspace::manifest::{KeyOwner, SignaturePurpose, TrustedKey};
+use runi_diff::edit::with_key;
+use runi_lang::workspace::manifest::{SignaturePurpose, TrustedKey};
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
@@ -40,31 +41,26 @@ pub(super) fn exec(
             .hint("choose a later date for `--until`"));
     }
 
-    let key = keys::create()?.public();
-    super::trust(
-        &args.name,
-        &TrustedKey {
+    let path = keys::create(&workspace::root(global)?, |text, owner| {
+        let key = TrustedKey {
             until: args.until,
-            ..super::new_key(
-                KeyOwner::Key {
-                    public: key.to_base64(),
-                },
-                &args.signs,
-            )
-        },
-        global,
-    )?;
+            ..super::new_key(owner, &args.signs)
+        };
+        with_key(text, &args.name, &key)
+    })?;
 
     shell.status(
         StatusTone::Good,
         "Created",
-        &format!(
-            "the key `{}` in `{}`",
-            args.name,
-            runi_sbom::private_key_path(key)?.display()
-        ),
+        &format!("the key `{}` in `{}`", args.name, path.display()),
     );
-    shell
-        .help("`Runi.toml` has the public key; commit it, and then sign with `runi artifact sign`");
+
+    let command = match args.signs.as_slice() {
+        [SignaturePurpose::Outputs] => "runi run --sign",
+        _ => "runi artifact sign",
+    };
+    shell.help(&format!(
+        "`Runi.toml` has the public key; commit it, and then sign with `{command}`"
+    ));
     Ok(Exit::Ok)
 }

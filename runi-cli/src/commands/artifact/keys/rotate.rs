@@ -4,10 +4,10 @@ use crate::cli::GlobalArgs;
 use crate::comparison::now;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, StatusTone};
-use crate::{files, keys, workspace};
+use crate::{keys, workspace};
 use clap::Args;
 use runi_diff::edit::with_key;
-use runi_lang::workspace::manifest::{KeyOwner, TrustedKey};
+use runi_lang::workspace::manifest::TrustedKey;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
@@ -53,7 +53,6 @@ pub(super) fn exec(
         )));
     }
 
-    let key = keys::create()?;
     let end = Date::from_unix(now() + i64::from(args.days) * 86_400);
     let until = old.until.map_or(end, |until| until.min(end));
 
@@ -69,16 +68,15 @@ pub(super) fn exec(
         replaced: true,
         ..old
     };
-    let new = TrustedKey {
-        signs: old.signs.clone(),
-        ..TrustedKey::new(KeyOwner::Key {
-            public: key.public().to_base64(),
-        })
-    };
 
     // Write both entries atomically, so that an interruption cannot leave a key with two names.
-    let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
-    files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
+    keys::create(&workspace::root(global)?, |text, owner| {
+        let new = TrustedKey {
+            signs: old.signs.clone(),
+            ..TrustedKey::new(owner)
+        };
+        with_key(&with_key(text, &kept, &old)?, &args.name, &new)
+    })?;
 
     shell.status(
         StatusTone::Good,
