@@ -453,8 +453,13 @@ impl Catalog {
                     .map(|column| column.downstream.insert(to));
             }
             if let Some(column) = self.column_mut(to) {
-                column.certainty.clone_from(&lineage.certainty);
-                column.upstream = origins;
+                // A table can have several writers, and the least certain one decides.
+                if column.certainty == LineageCertainty::Exact
+                    || matches!(lineage.certainty, LineageCertainty::Opaque(_))
+                {
+                    column.certainty.clone_from(&lineage.certainty);
+                }
+                column.upstream.extend(origins);
             }
         }
     }

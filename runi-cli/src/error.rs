@@ -234,9 +234,10 @@ impl From<OpenError> for CommandError {
             OpenError::NotAWorkspace(_) => {
                 failure.hint("create a workspace with `runi init`, or select one with `-C DIR`")
             }
-            OpenError::UnknownEnvironment { .. } => {
-                failure.hint("add `[env.NAME]` to Runi.toml, or choose another `--env`")
-            }
+            OpenError::UnknownEnvironment { name, known } => failure.suggest(
+                nearest(name, known),
+                "add `[env.NAME]` to Runi.toml, or choose another `--env`",
+            ),
             OpenError::UnknownVariable { name, known } => {
                 failure.hint(match nearest(name, known) {
                     Some(similar) => format!("did you mean `--var {similar}=…`?"),

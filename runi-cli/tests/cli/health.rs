@@ -471,3 +471,27 @@ Scenario: orders
         .exits(0)
         .stdout_has(&["features/shop.dsl:11"]);
 }
+
+#[test]
+fn a_shared_table_has_the_column_lineage_of_all_writers() {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+    space.write("contracts/row.contract", "Contract: Row\n  id  int64\n");
+    let load = |name: &str| {
+        format!(
+            "Feature: {name}\n\nScenario: Load {name}\n  \
+             @source(type=csv, path=\"{name}.csv\", contract=Row) as rows\n  \
+             @sink(type=delta, path=\"shared\", mode=append)\n"
+        )
+    };
+    space.write("features/east.dsl", load("east"));
+    space.write("features/west.dsl", load("west"));
+
+    space.runi(&["dashboard", "--out", "site"]).exits(0);
+    let pages = std::fs::read_dir(space.path("site")).unwrap();
+    let columns = pages
+        .map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap())
+        .find(|page| page.contains("<h1>Columns of shared</h1>"))
+        .unwrap();
+    assert!(columns.contains("east.csv") && columns.contains("west.csv"));
+}

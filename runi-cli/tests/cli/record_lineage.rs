@@ -320,5 +320,5 @@ fn a_switch_suggests_to_keep_a_history() {
     space
         .runi(&["run"])
         .exits(0)
-        .stderr_has(&["has loaded; accept it with `--adopt`, or give up its history"]);
+        .stdout_has(&["has loaded; accept it with `--adopt`, or give up its history"]);
 }

@@ -13,67 +13,84 @@ use runi_io::dataset::{
 use runi_model::ir::{MetadataColumn, WriteMode};
 
 impl DeltaSinkTable {
-    /// Fails if the load would destroy rows or columns of another tool. `--adopt` confirms an
-    /// overwrite, but not an update: it promises to keep the rows of a sink that updates them.
+    /// Fails if the load would destroy rows or columns of another tool. Only a full refresh may.
     pub(super) fn check_ownership(
         &self,
         found: &TableSnapshot,
         spec: &DatasetSpec,
     ) -> Result<(), StorageError> {
-        let updates_rows = self.keeps_rows && self.mode != WriteMode::Append;
-        let is_unconfirmed_overwrite =
-            !self.mode.is_incremental() && spec.resolution == Resolution::Strict;
-        let is_managed = is_managed(found.config());
-        if updates_rows && is_managed {
-            return self.check_added_columns(found);
+        match (&self.mode, spec.resolution) {
+            (WriteMode::Append, _) | (_, Resolution::FullRefresh) => Ok(()),
+            (mode, _) if mode.is_incremental() => self.check_update(found),
+            (_, Resolution::Inspect) => Ok(()),
+            (_, Resolution::Strict | Resolution::Adopt) => self.check_overwrite(found, spec),
         }
-        if is_managed || !(updates_rows || is_unconfirmed_overwrite) {
-            return Ok(());
-        }
-
-        let (_, stored) = self.wait(self.load_with_state())?;
-        let omitted = omitted_fields(&self.schema, &found.config().logical_schema(), "");
-        let columns = foreign_columns(omitted, &stored);
-
-        if is_unconfirmed_overwrite && stored.has_only_unknown_rows() {
-            let table = self.wait(found.table())?;
-            if !self.wait(was_loaded(table))? {
-                return Err(StateConflict::ForeignRows.into_error(&self.sink, spec));
-            }
-        }
-
-        if updates_rows || columns.is_empty() {
-            return self.reject_update_of(columns);
-        }
-        Err(StateConflict::ForeignColumns { columns }.into_error(&self.sink, spec))
     }
 
-    /// Fails if another tool has added columns to a managed table, and has changed its rows. The
-    /// other omitted columns and fields of such a table were removed from the sink's contract.
-    fn check_added_columns(&self, found: &TableSnapshot) -> Result<(), StorageError> {
-        let table = found.config().logical_schema();
-        let mut omitted: Vec<String> = table.fields().map(|it| it.name().clone()).collect();
-        omitted.retain(|name| self.schema.field(name).is_none() && !is_reserved(name));
+    /// Fails if the sink omits a column of another tool, because an update replaces the whole row.
+    fn check_update(&self, found: &TableSnapshot) -> Result<(), StorageError> {
+        let is_managed = is_managed(found.config());
+        let mut omitted = self.omitted(found);
+        if is_managed && matches!(self.mode, WriteMode::History { .. }) {
+            // Neither the layout nor the row count of a history shows who wrote a nested field, but
+            // its stored versions keep their values.
+            let table = found.config().logical_schema();
+            omitted.retain(|path| table.field(path).is_some());
+        }
         if omitted.is_empty() {
             return Ok(());
         }
 
         let (_, stored) = self.wait(self.load_with_state())?;
-        if stored.state.is_none() || stored.integrity == RowIntegrity::Intact {
-            return Ok(());
-        }
-        self.reject_update_of(foreign_columns(omitted, &stored))
-    }
-
-    /// Fails if there are any `columns`, because an update replaces the whole row.
-    fn reject_update_of(&self, columns: Vec<String>) -> Result<(), StorageError> {
-        if columns.is_empty() {
+        let state = stored.state.as_ref();
+        let records_no_layout = state.is_some_and(|state| state.layout.columns.is_empty());
+        let columns = foreign_columns(omitted, &stored);
+        if columns.is_empty() || is_managed && (records_no_layout || has_only_own_rows(&stored)) {
             return Ok(());
         }
 
         let error = IncompatibleTable::ForeignColumns(columns);
         Err(StorageError::sink(&self.sink, error.to_string()))
     }
+
+    /// Fails if Runi does not manage the table, and has never loaded it or a column to be dropped.
+    fn check_overwrite(
+        &self,
+        found: &TableSnapshot,
+        spec: &DatasetSpec,
+    ) -> Result<(), StorageError> {
+        if is_managed(found.config()) {
+            return Ok(());
+        }
+
+        let (_, stored) = self.wait(self.load_with_state())?;
+        if stored.has_only_unknown_rows() {
+            let table = self.wait(found.table())?;
+            if !self.wait(was_loaded(table))? {
+                return Err(StateConflict::ForeignRows.into_error(&self.sink, spec));
+            }
+        }
+
+        let columns = foreign_columns(self.omitted(found), &stored);
+        if columns.is_empty() {
+            return Ok(());
+        }
+        Err(StateConflict::ForeignColumns { columns }.into_error(&self.sink, spec))
+    }
+
+    /// The columns and nested fields of the table that the sink does not write, except for metadata.
+    fn omitted(&self, found: &TableSnapshot) -> Vec<String> {
+        let mut paths = omitted_fields(&self.schema, &found.config().logical_schema(), "");
+        paths.retain(|path| !is_reserved(path));
+        paths
+    }
+}
+
+/// Whether Runi has written every row. This matters once a table was emptied, which resets its
+/// layout but not its schema. After a change by another tool, the row count stays unknown.
+fn has_only_own_rows(stored: &StoredDataset) -> bool {
+    let row_count = stored.state.as_ref().and_then(|state| state.row_count);
+    stored.integrity == RowIntegrity::Intact && row_count.is_some()
 }
 
 fn is_reserved(column: &str) -> bool {
@@ -84,9 +101,7 @@ fn is_reserved(column: &str) -> bool {
 fn foreign_columns(mut omitted: Vec<String>, stored: &StoredDataset) -> Vec<String> {
     let layout = stored.state.as_ref().map(|state| &state.layout);
 
-    omitted.retain(|name| {
-        !is_reserved(name) && layout.is_none_or(|layout| layout.column(name).is_none())
-    });
+    omitted.retain(|name| layout.is_none_or(|layout| layout.column(name).is_none()));
     omitted
 }
 

@@ -16,6 +16,8 @@ const MORE_FLAGS: [&str; 8] = [
     "moreresults",
     "istruncated",
 ];
+/// The flags that also mean the opposite if they are false. `truncated` may describe a single page.
+const LAST_PAGE_FLAGS: [&str; 4] = ["hasmore", "hasnext", "hasnextpage", "moreresults"];
 const CURSORS: [&str; 5] = [
     "continuationtoken",
     "continue",
@@ -131,6 +133,13 @@ impl<'a> Envelope<'a> {
 
     /// Whether the response reports a failure, although its status does not.
     pub(super) fn has_error(&self) -> bool {
+        !self.root.is_empty()
+            && self.records().is_none_or(<[_]>::is_empty)
+            && self.has_error_field()
+    }
+
+    /// Whether a top-level field such as `error` is set. Without a root, it may belong to a record.
+    pub(super) fn has_error_field(&self) -> bool {
         let is_set = |value: &Value| match value {
             Value::Array(items) => !items.is_empty(),
             Value::Object(entries) => !entries.is_empty(),
@@ -143,9 +152,7 @@ impl<'a> Envelope<'a> {
         };
 
         let mut others = self.keys().filter(|key| Some(*key) != self.root.first());
-        !self.root.is_empty()
-            && self.records().is_none_or(<[_]>::is_empty)
-            && others.any(is_failure)
+        others.any(is_failure)
     }
 
     /// Whether a flag at the top level or inside of `parent` says that this is the last page. Some
@@ -158,7 +165,25 @@ impl<'a> Envelope<'a> {
 
         let mut flags = self.values();
         flags.retain(|it| it.is_named(&MORE_FLAGS) && is_beside(it));
-        !flags.is_empty() && flags.iter().all(|flag| *flag.value == false)
+        flags.iter().any(|flag| flag.is_named(&LAST_PAGE_FLAGS))
+            && flags.iter().all(|flag| *flag.value == false)
+    }
+
+    /// Whether a flag such as `has_more` is true.
+    pub(super) fn is_marked_incomplete(&self) -> bool {
+        let values = self.values();
+        values
+            .iter()
+            .any(|it| it.is_named(&MORE_FLAGS) && *it.value == true)
+    }
+
+    /// Whether a field such as `total_pages` is greater than `page`.
+    pub(super) fn has_pages_after(&self, page: u64) -> bool {
+        let values = self.values();
+        let totals = values.iter().filter(|it| it.is_named(&TOTAL_PAGES));
+        totals
+            .filter_map(|it| it.value.as_u64())
+            .any(|total| total > page)
     }
 
     /// The keys of a value that announces another page. Totals only count in the first page, because

@@ -111,14 +111,15 @@ impl<'a> Paginator<'a> {
         self.has_arrays |= document.as_ref().is_some_and(Value::is_array);
 
         let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
-        if envelope.as_ref().is_some_and(|it| self.is_failure(it)) {
+        let is_stray_object = self.has_arrays && document.as_ref().is_some_and(Value::is_object);
+        if is_stray_object || envelope.as_ref().is_some_and(|it| self.is_failure(it)) {
             return Err(PageError::Failed(self.pages));
         }
 
         let sign = envelope
             .as_ref()
             .and_then(|it| it.sign_of_next_page(self.pages == 1));
-        self.announces_next = sign.is_some();
+        self.announces_next = sign.is_some() || next_link(&response.headers).is_some();
 
         let records = envelope.as_ref().and_then(Envelope::records);
         let is_empty = records.map_or(body.is_some_and(<[_]>::is_empty), <[_]>::is_empty);
@@ -129,9 +130,12 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Loop(self.pages));
         }
 
+        let is_incomplete = envelope
+            .as_ref()
+            .is_some_and(Envelope::is_marked_incomplete);
         match self.next_url(response, envelope.as_ref())? {
             // An API that can be polled ends with an empty page that leads to itself.
-            Some(next) if is_empty && next == self.current => Ok(None),
+            Some(next) if is_empty && next == self.current && !is_incomplete => Ok(None),
             Some(next) => self.continue_at(next, is_empty).map(Some),
             None => self.check_last(response, envelope.as_ref()).map(|()| None),
         }
@@ -143,7 +147,9 @@ impl<'a> Paginator<'a> {
         self.known_keys.extend(envelope.keys().cloned());
 
         let is_unfamiliar = self.pages > 1 && self.known_keys.len() > known;
-        envelope.has_error() || (is_unfamiliar && envelope.records().is_none())
+        let is_message =
+            envelope.records().is_none() || (self.root.is_empty() && envelope.has_error_field());
+        envelope.has_error() || (is_unfamiliar && is_message)
     }
 
     fn next_url(
@@ -169,8 +175,11 @@ impl<'a> Paginator<'a> {
                 Ok(cursor.map(|cursor| with_parameter(&self.current, parameter, &cursor)))
             }
             Pagination::PageNumber(parameter) => {
-                let records = self.count_records(envelope?)?;
-                Ok((records > 0).then(|| self.increased(parameter, 1)))
+                let envelope = envelope?;
+                let has_next = self.count_records(envelope)? > 0
+                    || self.announces_next
+                    || envelope.has_pages_after(self.number_in(parameter));
+                Ok(has_next.then(|| self.increased(parameter, 1)))
             }
             Pagination::Offset(parameter) => {
                 let records = self.count_records(envelope?)?;
@@ -188,13 +197,16 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// The current address with a higher number in `parameter`.
-    fn increased(&self, parameter: &str, step: u64) -> Url {
+    /// The number in `parameter` of the current address, or 0.
+    fn number_in(&self, parameter: &str) -> u64 {
         let mut pairs = self.current.query_pairs();
         let value = pairs.find(|(name, _)| name == parameter);
-        let number = value.and_then(|(_, value)| value.parse().ok());
+        value.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
+    }
 
-        let next = number.unwrap_or(0_u64).saturating_add(step);
+    /// The current address with a higher number in `parameter`.
+    fn increased(&self, parameter: &str, step: u64) -> Url {
+        let next = self.number_in(parameter).saturating_add(step);
         with_parameter(&self.current, parameter, &next.to_string())
     }
 
@@ -220,11 +232,7 @@ impl<'a> Paginator<'a> {
         response: &ApiResponse,
         envelope: Option<&Envelope<'_>>,
     ) -> Result<(), PageError> {
-        use Pagination::{Offset, PageNumber};
-        if matches!(
-            self.pagination,
-            Pagination::None | PageNumber(_) | Offset(_)
-        ) {
+        if matches!(self.pagination, Pagination::None) {
             return Ok(());
         }
 

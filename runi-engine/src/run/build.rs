@@ -382,9 +382,12 @@ impl StageBuilder<'_> {
             return Ok(None);
         };
 
-        // An ordered sink would also need the ordering value, which may be the invalid one.
+        // An ordered sink would also need the ordering value, which may be the invalid one. A step or
+        // another condition in `delete=` could decide to keep the row.
         let deletes_by_key = |sink: &SinkNode| {
             sink.mode.is_unordered_replace()
+                && sink.input == node.id
+                && sink.mode.requested_delete().map(str::trim) == Some(field.as_str())
                 && sink.retractions.iter().any(|input| input.node == node.name)
         };
         let sinks = self.pipeline.sinks.iter();

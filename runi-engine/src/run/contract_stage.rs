@@ -20,7 +20,9 @@ use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references
 use crate::rules::{ContractRules, RuleInfo, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
+use arrow::compute::nullif;
 use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
 use runi_formats::parquet::ParquetCatalog;
 use runi_io::batches::without_nulls;
 use runi_io::dataset::Fingerprint;
@@ -354,6 +356,7 @@ impl ContractStage {
             .chain(freshness.map(|freshness| &freshness.column));
 
         names
+            .chain(self.feed_deletes.iter().map(|feed| &feed.field))
             .flat_map(|name| schema.index_of(name))
             .chain(self.references.iter().map(|reference| reference.column))
             .chain(self.self_references.iter().map(|it| it.target))
@@ -447,17 +450,45 @@ impl ContractStage {
         &self,
         rows: &mut [(&RecordBatch, &mut RuleVerdicts)],
     ) -> Result<(), EngineError> {
-        mark_self_references(rows, &self.self_references, &self.invalidating)
+        let batches = rows.iter().map(|(batch, _)| self.with_null_deletes(batch));
+        let batches = batches.collect::<Result<Vec<_>, _>>()?;
+
+        let mut current: Vec<(&RecordBatch, &mut RuleVerdicts)> = Vec::new();
+        for (batch, (_, verdicts)) in batches.iter().zip(rows.iter_mut()) {
+            current.push((batch, &mut **verdicts));
+        }
+        mark_self_references(&mut current, &self.self_references, &self.invalidating)
+    }
+
+    /// Replaces all values in the deletes of a change data feed with null. Those rows no longer
+    /// exist, so they can neither duplicate a value nor satisfy a reference.
+    pub(super) fn with_null_deletes(
+        &self,
+        batch: &RecordBatch,
+    ) -> Result<RecordBatch, EngineError> {
+        let feed = self.feed_deletes.as_ref();
+        let deletes = feed.and_then(|feed| batch.column_by_name(&feed.field)?.as_boolean_opt());
+        let Some(deletes) = deletes.filter(|deletes| deletes.true_count() > 0) else {
+            return Ok(batch.clone());
+        };
+
+        let columns = std::iter::zip(batch.schema_ref().fields(), batch.columns());
+        columns
+            .map(|(field, column)| Ok((field.name(), nullif(column, deletes)?, true)))
+            .collect::<Result<Vec<_>, ArrowError>>()
+            .and_then(RecordBatch::try_from_iter_with_nullable)
+            .map_err(EngineError::context("cannot exclude the deleted rows"))
     }
 
     pub(crate) fn refers_to_itself(&self) -> bool {
         !self.self_references.is_empty()
     }
 
-    /// Whether the other rules decide which of several rows with the same key is kept.
+    /// Whether the other rules or columns decide which of several rows with the same key is kept.
     pub(crate) fn keeps_first(&self) -> bool {
         matches!(self.across_files, Some(AcrossFiles::Supersede))
             || self.keys.iter().any(|key| key.collector.ignores_invalid())
+            || self.feed_deletes.is_some() && self.keys.iter().any(|key| !key.is_primary)
     }
 
     /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count
@@ -485,9 +516,14 @@ impl ContractStage {
         let file = Fingerprint::of(file).to_bits();
 
         let entries = |key: &KeyStage| {
+            let batch = if key.is_primary {
+                rows.batch.clone()
+            } else {
+                self.with_null_deletes(&rows.batch)?
+            };
             let entries = key
                 .collector
-                .entries(&rows.batch, invalid.as_ref(), position, file)?;
+                .entries(&batch, invalid.as_ref(), position, file)?;
             Ok((self.key_id(key), entries))
         };
         self.open_keys().map(entries).collect()

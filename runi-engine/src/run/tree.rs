@@ -98,14 +98,14 @@ impl ReferenceCollector {
         ReferenceSet::new(&self.ty)
     }
 
-    /// Adds the values of `rows`. In a task, they go to `channel` instead.
+    /// Adds the values of `batch`. In a task, they go to `channel` instead.
     fn add(
         &self,
-        rows: &RowBatch,
+        batch: &RecordBatch,
         channel: Channel,
         out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
-        let column = std::slice::from_ref(rows.batch.column(self.at));
+        let column = std::slice::from_ref(batch.column(self.at));
         let identities = self.identities.compute(column)?.into_iter().flatten();
         match &mut out.task {
             Some(task) => task.staged.push((channel, Self::encode(identities)?)),
@@ -399,7 +399,11 @@ impl StageTree {
         }
 
         for (index, collector) in stage.collectors.iter().enumerate() {
-            collector.add(rows, Channel::Referenced(stage.id, index), out)?;
+            let current = match &stage.contract {
+                Some(contract) => contract.stage.with_null_deletes(&rows.batch)?,
+                None => rows.batch.clone(),
+            };
+            collector.add(&current, Channel::Referenced(stage.id, index), out)?;
         }
 
         let new_rows = stage

@@ -11,12 +11,16 @@ use crate::detect::explain_file;
 use crate::typed::{InputDigest, TypedColumns, TypedFile, TypedPiece, guarded, input_file};
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use arrow::datatypes::Schema;
 use container::AvroBlock;
 use runi_io::StorageError;
+use runi_io::source::drift::ColumnMatch;
 use runi_io::source::{
     BlobReader, DataFile, InputFile, OpenSource, ReadOptions, SourcePiece, SourceReader, SourceSpec,
 };
+use runi_io::types::from_arrow;
 use runi_model::lock;
+use runi_model::types::DataType;
 use std::io::{BufReader, Seek, SeekFrom};
 use std::sync::{Arc, Mutex};
 
@@ -41,6 +45,7 @@ pub(crate) fn open(
             })
         })?;
 
+        check_unions(spec, &file.name, header.schema())?;
         if let Some(layout) = columns.add(&file, header.schema())? {
             opened.push(AvroFile {
                 digest: InputDigest::new(spec, &file),
@@ -68,6 +73,46 @@ pub(crate) fn open(
         rows: None,
         reader: Box::new(reader),
     })
+}
+
+/// Rejects a union of several types unless its field is `json`. Any other type would get the JSON
+/// text, in which strings have quotes.
+fn check_unions(spec: &SourceSpec<'_>, file: &str, schema: &Schema) -> Result<(), StorageError> {
+    let Some(contract) = spec.contract else {
+        return Ok(());
+    };
+
+    let names: Vec<String> = schema.fields().iter().map(|it| it.name().clone()).collect();
+    let targets = ColumnMatch::by_name(contract, &names).read_fields(contract);
+    for (column, target) in schema.fields().iter().zip(targets) {
+        if let Some(field) = target.and_then(|index| contract.fields.get(index))
+            && let Some(actual) = from_arrow(runi_io::json::restored(column).data_type())
+            && retypes_json(&field.ty, &actual)
+        {
+            let message = format!(
+                "has a union of several types in `{}`; declare that union as `json`",
+                column.name()
+            );
+            return Err(spec.bad_input(file, message));
+        }
+    }
+    Ok(())
+}
+
+/// Whether `declared` has another type in a place where `actual` has `json`.
+fn retypes_json(declared: &DataType, actual: &DataType) -> bool {
+    match (declared, actual) {
+        (_, DataType::Json) => !matches!(declared, DataType::Json),
+        (DataType::List(declared), DataType::List(actual))
+        | (DataType::Map(_, declared), DataType::Map(_, actual)) => retypes_json(declared, actual),
+        (DataType::Struct(declared), DataType::Struct(actual)) => {
+            declared.iter().any(|(name, ty)| {
+                let found = actual.iter().find(|(other, _)| other == name);
+                found.is_some_and(|(_, other)| retypes_json(ty, other))
+            })
+        }
+        _ => false,
+    }
 }
 
 fn storage_error(source: &str, file: &str, error: AvroFileError) -> StorageError {

@@ -402,7 +402,7 @@ impl StateConflict {
             ),
             Self::ForeignRows | Self::ForeignColumns { .. } => format!(
                 "to keep this data, give the sink a `mode=` such as `append`, or another location; \
-                 to overwrite it, use {adopt}"
+                 to overwrite it, use `runi run {scenario} --full-refresh`"
             ),
             Self::PreviousOutdated { .. } => {
                 format!("{refresh}; if the order of the intervals does not matter, use {adopt}")

@@ -3,8 +3,8 @@
 //! `k` has the value of the table that has a row. DataFusion always takes it from `a`, so it would
 //! be null in rows that only `b` has (apache/datafusion#22881). For `*`, it takes it from the table
 //! whose name sorts first. So these joins get an `on`, and `k` becomes `coalesce(a.k, b.k)`, or the
-//! column of the table that has all rows. A `k` that is not replaced is ambiguous, so it cannot be
-//! wrong.
+//! column of the table that has all rows. The planner rejects a `k` that is not replaced as
+//! ambiguous.
 
 use super::corrections::{call, remove_repeated, written_name};
 use super::resolve::constraint_of;
@@ -173,6 +173,18 @@ struct CommonColumn {
 }
 
 impl CommonColumn {
+    /// Whether a select item that names this column also has its value.
+    fn is_selected_by(&self, item: &SelectItem) -> bool {
+        match item {
+            SelectItem::ExprWithAlias { expr, .. } => *expr == self.value,
+            SelectItem::QualifiedWildcard(_, options) => {
+                let mut replaced = options.opt_replace.iter().flat_map(|it| &it.items);
+                replaced.any(|it| it.column_name.value == self.name.value && it.expr == self.value)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a select item has an output column with this name.
     fn is_named_by(&self, item: &SelectItem) -> bool {
         let SelectItem::QualifiedWildcard(
@@ -196,6 +208,14 @@ impl CommonColumn {
 
         let is_owner = |table: &Ident| self.tables.iter().any(|it| it.value == table.value);
         last_ident(table).is_some_and(is_owner) && !omitted.any(is_name)
+    }
+}
+
+/// Whether a sort key is only a name, with or without parentheses.
+pub(super) fn is_bare_name(key: &Expr) -> bool {
+    match key {
+        Expr::Nested(inner) => is_bare_name(inner),
+        _ => matches!(key, Expr::Identifier(_)),
     }
 }
 
@@ -342,17 +362,21 @@ impl JoinedTables {
         select.from = from;
     }
 
-    /// Replaces the common columns in `order by`, where the name of an output column takes
-    /// precedence.
+    /// Replaces the common columns in `order by`, where an output column takes precedence only if
+    /// its name is the whole key.
     fn replace_sort_keys(&self, order: &mut [OrderByExpr], select: &Select) {
-        let mut common = self.common.clone();
-        common.retain(|column| !select.projection.iter().any(|it| column.is_named_by(it)));
-
-        let mut replacer = CommonColumnReplacer {
-            common: &common,
-            depth: 0,
-        };
         for key in order {
+            let is_bare = is_bare_name(&key.expr);
+            let mut common = self.common.clone();
+            common.retain(|column| {
+                let mut items = select.projection.iter();
+                !items.any(|it| column.is_named_by(it) && (is_bare || column.is_selected_by(it)))
+            });
+
+            let mut replacer = CommonColumnReplacer {
+                common: &common,
+                depth: 0,
+            };
             let _ = VisitMut::visit(&mut key.expr, &mut replacer);
         }
     }

@@ -150,6 +150,18 @@ def test_a_union_of_several_types_is_json(workspace):
     assert "v  json" in workspace.stdout("contract", "gen", "in.avro", "--out", "-")
 
 
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_union_of_several_types_is_not_a_string(workspace, is_nested):
+    type, value, field = ["null", "string", "long"], "x", "v string"
+    if is_nested:
+        type, value, field = {"type": "array", "items": type}, [value], "v list<string>"
+    write_avro(
+        workspace.root / "in.avro", [{"name": "v", "type": type}], [{"v": value}]
+    )
+
+    assert "`json`" in read(workspace, 'type=avro, path="in.avro"', field, exit=1)
+
+
 @pytest.fixture
 def workbook(workspace):
     book = openpyxl.Workbook()

@@ -178,6 +178,35 @@ def test_a_delete_is_never_quarantined(runi, tmp_path, retracts):
     replica.assert_catches_up()
 
 
+def test_a_deleted_row_frees_its_unique_value(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    contracts = replica.read("contracts/all.contract")
+    unique = contracts.replace("v string", "v string @unique", 1)
+    replica.write("contracts/all.contract", unique)
+    replica.put([1], configuration=FEED)
+    replica.assert_catches_up()
+
+    replica.table().delete("id = 1")
+    replica.put([2], mode="append")
+
+    replica.assert_catches_up()
+
+
+def test_an_invalid_delete_does_not_bypass_the_condition(runi, tmp_path):
+    replica = Replica(runi, tmp_path, sink='mode=merge, delete="gone and part = 0"')
+    contracts = replica.read("contracts/all.contract")
+    strict = contracts.replace("v string", "v string @required", 1)
+    replica.write("contracts/all.contract", strict)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().update({"v": "null"}, predicate="id = 1")
+    replica.run("run")
+
+    replica.table().delete("id = 1")
+
+    replica.assert_fails("contract of the sink")
+
+
 def test_a_delete_closes_the_current_version(runi, tmp_path):
     replica = Replica(runi, tmp_path)
     times = "; valid_from timestamp(UTC) @required; valid_to timestamp(UTC)"
@@ -194,6 +223,9 @@ def test_a_delete_closes_the_current_version(runi, tmp_path):
         replica.write("features/f.dsl", "Feature: F\n" + scenario("Copy", source, body))
 
     define("case when part > 0 then now() else now() - interval '1 day' end")
+    assert "E0112" in replica.run("check", exit=1)
+
+    define("timestamptz '2020-01-01 00:00:00+00'")
     assert "E0112" in replica.run("check", exit=1)
 
     define("now()")

@@ -40,8 +40,12 @@ class SharedTable(Workspace):
         )
         # Appending to or overwriting the rows of another writer must be confirmed once.
         is_loaded = (self.path / "_delta_log/_runi").exists()
-        adopt = ["s", "--adopt"] if "merge" not in options and not is_loaded else []
-        return self.run("run", *adopt, exit=exit)
+        flags = []
+        if not is_loaded and "append" in options:
+            flags = ["s", "--adopt"]
+        elif not is_loaded and "overwrite" in options:
+            flags = ["s", "--full-refresh", "--yes"]
+        return self.run("run", *flags, exit=exit)
 
     def rejects(self, rows, options="mode=append"):
         before = self.log()
@@ -236,7 +240,7 @@ def test_an_update_does_not_null_undeclared_columns(table, mode):
     table.create(theirs)
 
     assert "does not write `note`" in table.rejects(rows("b"), f"mode={mode}")
-    assert "`note`" in table.run("run", "s", "--adopt", exit=None)
+    assert "`note`" in table.run("run", "s", "--adopt", exit=1)
 
     assert table.rows() == theirs
 
@@ -248,6 +252,38 @@ def test_an_update_does_not_null_a_column_that_was_added_to_a_managed_table(tabl
 
     assert "does not write `note`" in table.rejects(rows("c", start=2), "mode=merge")
 
+    # The column is still the other tool's after a load that does not touch it.
+    table.write("in.jsonl", '{"id": 3, "v": "c"}\n')
+    source = 'type=json, path="in.jsonl", contract=Row'
+    table.scenario(source, 'type=delta, path="t", contract=Row, mode=append')
+    table.run("run", "s", "--adopt")
+    table.write("in.jsonl", '{"id": 2, "v": "c"}\n')
+    table.scenario(source, 'type=delta, path="t", contract=Row, mode=merge')
+    assert "`note`" in table.run("run", "s", "--adopt", exit=1)
+
+
+def test_a_column_and_a_nested_field_can_be_removed_from_a_managed_table(table):
+    contract = ROW.replace("string", "struct<x: int64, y: int64>") + "  w  string\n"
+    table.write("contracts/row.contract", contract)
+    table.load([{"id": 1, "v": {"x": 1, "y": 2}, "w": "a"}], "mode=merge")
+
+    table.write("contracts/row.contract", ROW.replace("string", "struct<x: int64>"))
+    for x in (2, 3):
+        table.load(rows({"x": x}), "mode=merge")
+
+    assert [row["v"]["x"] for row in table.rows()] == [3]
+
+
+def test_a_removed_column_stays_removed_after_the_table_is_emptied(table):
+    table.load(rows("a"), "mode=merge")
+    table.write("contracts/row.contract", ROW.replace("  v  ", "  w  "))
+    DeltaTable(table.path).delete()
+
+    for w in ("b", "c"):
+        table.load([{"id": 1, "w": w}], "mode=merge")
+
+    assert [row["w"] for row in table.rows()] == ["c"]
+
 
 def test_an_update_does_not_null_undeclared_nested_fields(table):
     table.create(rows([{"x": 1, "y": 2}]))
@@ -257,15 +293,29 @@ def test_an_update_does_not_null_undeclared_nested_fields(table):
     assert "does not write `v.y`" in table.rejects(rows([{"x": 3}]), "mode=merge")
 
 
+def test_an_update_does_not_null_a_nested_field_that_was_added_to_a_managed_table(
+    table,
+):
+    table.write("contracts/row.contract", ROW.replace("string", "struct<x: int64>"))
+    table.load(rows({"x": 1}), "mode=merge")
+    theirs = pyarrow.Table.from_pylist([{"id": 2, "v": {"x": 2, "y": 7}}])
+    write_deltalake(table.path, theirs, mode="append", schema_mode="merge")
+
+    assert "does not write `v.y`" in table.rejects(
+        rows({"x": 3}, start=2), "mode=merge"
+    )
+
+
 def test_the_first_overwrite_must_be_confirmed(table):
     table.create(rows("a"))
     table.write("in.jsonl", '{"id": 1, "v": "b"}\n')
     table.scenario('type=json, path="in.jsonl", contract=Row', 'type=delta, path="t"')
 
-    assert "E0841" in table.run("run", exit=None)
+    assert "E0841" in table.run("run", exit=1)
+    assert "--full-refresh" in table.run("run", "s", "--adopt", exit=1)
     assert table.rows() == rows("a")
 
-    table.run("run", "s", "--adopt")
+    table.run("run", "s", "--full-refresh", "--yes")
     assert table.rows() == rows("b")
     table.load(rows("c"), "mode=overwrite")
     assert table.rows() == rows("c")

@@ -334,3 +334,59 @@ def test_other_signs_of_an_unread_page(api, client, headers, body):
     client.define(api.url, ", root=data")
 
     client.fails("has another page")
+
+
+@pytest.mark.parametrize(
+    ("headers", "sign"),
+    [
+        ({}, {"has_more": True}),
+        ({}, {"total_pages": 3}),
+        ({"Link": '</items?page=3>; rel="next"'}, {}),
+    ],
+)
+def test_numbered_pages_continue_after_an_empty_page(api, client, headers, sign):
+    pages = {
+        "1": {"data": RECORDS[:1]},
+        "2": (200, headers, sign | {"data": []}),
+        "3": {"data": RECORDS[1:]},
+    }
+    api.respond = lambda query: pages.get(query["page"], {"data": []})
+    client.define(f"{api.url}?page=1", ", root=data, page=page")
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("arguments", ["offset=at", "next=next"])
+def test_an_empty_page_that_announces_more_and_leads_nowhere_fails(
+    api, client, arguments
+):
+    api.respond = lambda query: {
+        "data": [] if query["at"] == "1" else RECORDS[:1],
+        "next": "/items?at=1",
+        "has_more": True,
+    }
+    client.define(f"{api.url}?at=0", f", root=data, {arguments}")
+
+    client.fails("E2106")
+
+
+def test_a_page_that_is_not_truncated_can_have_a_next_page(api, client):
+    api.respond = lambda query: by_url(query) | {"truncated": False}
+
+    client.define(api.url, ", root=data")
+    client.fails("E2106", "has another page")
+
+    client.define(api.url, PAGINATIONS[by_url])
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(RECORDS, {"message": "busy"}), (RECORDS[0], {"error": "busy"})],
+)
+def test_an_error_message_is_not_a_record(api, client, first, second):
+    link = {"Link": '</items?at=1>; rel="next"'}
+    api.respond = lambda query: second if query else (200, link, first)
+    client.define(api.url, ", next=link")
+
+    client.fails("E2106", "reports an error")

@@ -46,5 +46,5 @@ fn the_example_in_the_readme_becomes_a_signed_deployment() {
     space
         .runi(&["-C", "shop", "run"])
         .exits(0)
-        .stderr_has(&["0 ran, 2 fresh"]);
+        .stdout_has(&["0 ran, 2 fresh"]);
 }

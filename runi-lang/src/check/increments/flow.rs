@@ -48,6 +48,8 @@ pub(super) struct ColumnFlow {
     /// Whether the value for the same source row can differ between runs, because it depends on the
     /// clock, a variable, the interval, the previous output or the other rows of the batch.
     pub(super) varies: bool,
+    /// Whether it is computed from nothing but volatile functions, such as `now()`.
+    pub(super) is_volatile: bool,
     /// Whether an update of a source row can change the value. Keys and constants stay the same.
     pub(super) is_mutable: bool,
     /// The columns of earlier views that have the same value, by view.

@@ -171,7 +171,10 @@ impl IncrementAnalysis<'_, '_, '_> {
                 value.position = IntervalPosition::Within;
             }
             // With a checkpoint, no condition has to select the batch.
-            (Term::Volatile, _) => value.varies = self.batching != Batching::Checkpoint,
+            (Term::Volatile, _) => {
+                value.varies = self.batching != Batching::Checkpoint;
+                value.is_volatile = true;
+            }
             (Term::Other(_), _) => value.varies |= self.step.reads_variable,
             (Term::Subquery(_), _) => value.depend_on(std::slice::from_ref(subqueries)),
             (Term::Outer { depth, index }, _) => {
@@ -202,6 +205,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             id: self.next_id(),
             reads: reads(operands),
             varies: operands.iter().any(|operand| operand.varies),
+            is_volatile: !operands.is_empty() && operands.iter().all(|it| it.is_volatile),
             is_mutable: operands.iter().any(|operand| operand.is_mutable),
             ..ColumnFlow::default()
         }

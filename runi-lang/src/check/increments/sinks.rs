@@ -152,17 +152,17 @@ impl IncrementAnalysis<'_, '_, '_> {
         }
     }
 
-    /// Reports a history that would take the time of a delete from its row. In a change data feed,
-    /// that row is the last version, which would then end where it begins.
+    /// Reports a history that does not take the time of a delete from the clock. In a change data
+    /// feed, the deleted row is the last version, which would then end where it begins.
     fn check_time_of_deletes(&self, sink: &SinkFlow<'_>, node: &SinkNode) {
         let mut sources = sink.rows.flow.increments.iter();
         let closes_versions = sink.is_history()
             && node.mode.requested_delete().is_some()
             && sources.any(|source| self.reads_deletes(*source));
         let start = sink.rows.column(VALID_FROM);
-        let is_time_of_row = start.is_some_and(|start| !start.reads.is_empty());
+        let is_other_time = start.is_some_and(|it| !it.is_volatile || !it.reads.is_empty());
 
-        if closes_versions && is_time_of_row {
+        if closes_versions && is_other_time {
             self.checker.ctx.emit(connector_argument(
                 sink.span.clone(),
                 "a deleted row of a change data feed does not have the time of its delete",

@@ -12,6 +12,7 @@ mod row_membership;
 mod scope;
 mod select_list;
 mod set_returning;
+mod sort_keys;
 mod stars;
 mod tables;
 
@@ -311,6 +312,7 @@ impl Resolver<'_, '_> {
                 }
                 _ => self.expressions(key, names)?,
             }
+            self.qualify_hidden_inputs(key, &select.projection, &select.from, &columns)?;
         }
 
         if let Some(scope) = self.scopes.pop() {

@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArguments, Ident, Query, RenameSelectItem, Select, SelectItem,
     SelectItemQualifiedWildcardKind, Spanned, VisitMut, VisitorMut, WildcardAdditionalOptions,
 };
+use datafusion::sql::sqlparser::tokenizer::Span;
 use regex::Regex;
 use std::ops::ControlFlow;
 
@@ -62,6 +63,8 @@ impl Resolver<'_, '_> {
             return self.expander.reject(call.name.span(), message, help);
         };
 
+        self.reject_unmerged_column(scope, &names, call.name.span())?;
+
         let mut copies = Vec::new();
         for name in names {
             let mut copy = self.expander.duplicate(expr)?;
@@ -69,6 +72,25 @@ impl Resolver<'_, '_> {
             copies.push((name, copy));
         }
         Ok(Some(copies))
+    }
+
+    /// Rejects a star that selects both a column of `using` and another column of that name,
+    /// because the name would refer to the common column both times.
+    fn reject_unmerged_column(
+        &self,
+        scope: &Scope,
+        columns: &[String],
+        span: Span,
+    ) -> Rewritten<()> {
+        let is_repeated = |name: &&String| columns.iter().filter(|it| *it == *name).count() > 1;
+        let Some(name) = scope.common.iter().find(is_repeated) else {
+            return Ok(());
+        };
+
+        let message =
+            format!("`{name}` is ambiguous, because a table outside of `using` also has it");
+        let help = "list the columns, and qualify them with their tables";
+        self.expander.reject(span, message, help)
     }
 
     /// The items of a `*` that the planner cannot expand. `None` for any other.
@@ -88,6 +110,8 @@ impl Resolver<'_, '_> {
         };
 
         let columns = wildcard(scope, table.as_deref_mut(), options);
+        self.reject_unmerged_column(scope, &columns, options.wildcard_token.0.span)?;
+
         for rename in &mut renames {
             if !respell(&mut rename.ident, columns.iter()) {
                 let message = format!("`*` has no column `{}` to rename", rename.ident.value);
