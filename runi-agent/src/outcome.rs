@@ -117,8 +117,8 @@ impl AttemptOutcome {
         }
     }
 
-    /// Adds a hint for slices with a host allowlist: a Kafka client connects to every advertised
-    /// broker, not only to the bootstrap server.
+    /// Adds a hint for slices with a host allowlist. They resolve no other names, and a Kafka client
+    /// connects to every advertised broker, not only to the bootstrap server.
     pub(crate) fn without_network(mut self) -> Self {
         if self
             .reported
@@ -129,6 +129,11 @@ impl AttemptOutcome {
             self.reason.push_str(
                 "; the herd's `network` in `[isolation]` must list the advertised address of \
                  each broker",
+            );
+        } else if self.reason.contains("failure in name resolution") {
+            self.reason.push_str(
+                "; in a cluster, this fails until the herd's `network` in `[isolation]` lists the \
+                 host",
             );
         }
         self

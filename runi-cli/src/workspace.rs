@@ -145,6 +145,37 @@ pub(crate) fn select(
     Ok((workspace, selected))
 }
 
+/// Lists the warnings of the selected scenarios, because they often explain a wrong result.
+pub(crate) fn print_warnings(
+    global: &GlobalArgs,
+    workspace: &Workspace,
+    selected: &RunnableScenarios,
+    shell: &Shell,
+) {
+    const MAX_LISTED: usize = 5;
+
+    // Whoever runs an artifact cannot correct its code.
+    let is_artifact = global.files.is_some();
+    let warnings = &selected.warnings;
+    if is_artifact || warnings.is_empty() || selected.pipelines.is_empty() {
+        return;
+    }
+
+    let (listed, others) = warnings.split_at(warnings.len().min(MAX_LISTED));
+    let paths = listed.iter().map(|warning| &warning.span.path);
+    let sources: render::SourceTexts = paths
+        .filter_map(|path| Some((path.clone(), workspace.text(path)?)))
+        .collect();
+    shell.message(render::concise(listed, &sources).trim_end());
+
+    if others.is_empty() {
+        shell.help("`runi check` shows the details");
+    } else {
+        let more = plural(others.len() as u64, "more warning");
+        shell.help(&format!("`runi check` shows the details, and {more}"));
+    }
+}
+
 /// What this process contributes to its runs.
 fn host_context(global: &GlobalArgs) -> HostContext {
     match &global.slice {

@@ -13,7 +13,7 @@ use runi_lang::check::{
 use runi_lang::syntax::write::{self, UnwritablePart};
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::{Environment, Herd};
-use runi_model::contract::{Contract, Field};
+use runi_model::contract::{Contract, Field, NestedField};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget};
 use runi_model::diagnostics::interop::unwritable;
 use runi_model::diagnostics::names::UNKNOWN_CONTRACT;
@@ -162,20 +162,23 @@ fn field_path(contract: &str, item: &str) -> String {
 /// Removes an item and returns its name. Returns `None` if it cannot be removed.
 fn remove_item(contract: &mut Contract, item: &str) -> Option<String> {
     let mut steps = item.split('/').skip(1);
-    match (steps.next()?, steps.next(), steps.next()) {
-        ("field", Some(name), Some(tag)) => {
-            let field = contract
-                .fields
-                .iter_mut()
-                .find(|field| field.name == name)?;
-            remove_field_tag(field, tag.strip_prefix('@')?).map(|tag| format!("`{tag}`"))
+    match (steps.next()?, steps.next()) {
+        ("field", Some(_)) => {
+            let (name, tag) = item.split_once("/field/")?.1.split_once("/@")?;
+            let tag = tag.split('/').next()?;
+            let removed = match contract.fields.iter_mut().find(|field| field.name == name) {
+                Some(field) => remove_field_tag(field, tag),
+                None => (contract.fields.iter_mut())
+                    .find_map(|column| remove_nested_tag(column, name, tag)),
+            };
+            removed.map(|tag| format!("`{tag}`"))
         }
-        ("rule", Some(index), _) => {
+        ("rule", Some(index)) => {
             let index: usize = index.parse().ok()?;
             (index < contract.rules.len())
                 .then(|| format!("the rule \"{}\"", contract.rules.remove(index).title))
         }
-        (tag, ..) => {
+        (tag, _) => {
             remove_contract_tag(contract, tag.strip_prefix('@')?).map(|tag| format!("`{tag}`"))
         }
     }
@@ -210,6 +213,24 @@ fn remove_contract_tag(contract: &mut Contract, tag: &str) -> Option<String> {
         "freshness" => contract.freshness.take().map(|_| "@freshness".to_owned()),
         _ => None,
     }
+}
+
+/// Removes a rule of the nested field `name`, such as `address.zip`, if it is inside `column`.
+fn remove_nested_tag(column: &mut Field, name: &str, tag: &str) -> Option<String> {
+    let path = name.strip_prefix(&column.name)?;
+    let all = &mut column.rules.nested;
+    let nested = all.iter_mut().find(|it| it.path.to_string() == path)?;
+    nested.rules.value_rules().find(|(rule, _)| *rule == tag)?;
+    nested.rules.remove(tag);
+
+    all.retain(|it| {
+        let undeclared = NestedField {
+            path: it.path.clone(),
+            ..NestedField::default()
+        };
+        *it != undeclared
+    });
+    Some(format!("@{tag}"))
 }
 
 fn remove_field_tag(field: &mut Field, tag: &str) -> Option<String> {
@@ -304,6 +325,15 @@ mod tests {
                     .starts_with("T: the rule \"odd\" is dropped: unknown column `nothing`")),
             "{losses:#?}"
         );
+    }
+
+    #[test]
+    fn invalid_rules_of_nested_fields_are_removed() {
+        let valid = "Contract: T\n\n  v  struct<a: int64>\n";
+        let imported = check(&format!("{valid}  v.a  @range(min=9, max=1)\n")).unwrap();
+
+        assert_eq!(write::file(&imported.contracts).unwrap(), valid);
+        assert_eq!(imported.losses.len(), 1);
     }
 
     #[test]

@@ -33,11 +33,34 @@ impl DataDiff {
         dataset.status != DatasetStatus::Added && self.threshold.is_some_and(is_exceeded)
     }
 
-    /// Whether the check fails. With a threshold, so does a dataset that could not be compared.
+    /// Whether a dataset that was not compared fails the check. With a threshold, each one does.
+    #[must_use]
+    pub fn fails_check(&self, dataset: &UncomparedDataset) -> bool {
+        dataset.is_regression || self.threshold.is_some()
+    }
+
+    /// Whether the check fails.
     #[must_use]
     pub fn is_denied(&self) -> bool {
-        self.threshold.is_some() && !self.uncompared.is_empty()
+        self.uncompared.iter().any(|it| self.fails_check(it))
             || self.datasets.iter().any(|it| self.exceeds_threshold(it))
+    }
+
+    /// The first uncompared dataset for each cause, with the names of all that share it. A failure
+    /// also stops the datasets downstream.
+    #[must_use]
+    pub fn uncompared_by_cause(&self) -> Vec<(&UncomparedDataset, Vec<&str>)> {
+        let mut groups: Vec<(&UncomparedDataset, Vec<&str>)> = Vec::new();
+        for dataset in &self.uncompared {
+            let known = groups.iter_mut().find(|(first, _)| {
+                first.reason == dataset.reason && first.is_regression == dataset.is_regression
+            });
+            match known {
+                Some((_, names)) => names.push(&dataset.name),
+                None => groups.push((dataset, vec![dataset.name.as_str()])),
+            }
+        }
+        groups
     }
 }
 
@@ -83,6 +106,8 @@ impl DatasetStatus {
 pub struct UncomparedDataset {
     pub name: String,
     pub reason: String,
+    /// Whether the old version computes it, and the run of the new one fails.
+    pub is_regression: bool,
 }
 
 /// The differences between two tables. Rows are compared in the columns that both have.
@@ -94,6 +119,8 @@ pub struct TableDiff {
     pub removed_rows: u64,
     /// The rows with the same key and other values. Without a key, such a row is removed and added.
     pub changed_rows: u64,
+    /// The rows that count as equal, although their floats differ within the tolerance for sums.
+    pub approximate_rows: u64,
     /// The columns by which rows were matched. Empty if there are none, or if no row differs.
     pub key: Vec<String>,
     /// Whether `key` was found in the data, because none is declared.
@@ -138,6 +165,7 @@ impl TableDiff {
 
         let rows = plural(self.rows_after, "row");
         match (self.rows_before == self.rows_after, counts.is_empty()) {
+            (_, true) if self.approximate_rows > 0 => format!("{rows}, equal within tolerance"),
             (_, true) if self.differs() || !self.ignored_columns.is_empty() => {
                 format!("{rows}, equal in the compared columns")
             }

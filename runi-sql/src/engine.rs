@@ -388,6 +388,10 @@ impl SqlEngine for DataFusionEngine {
         .ok()?
     }
 
+    fn reprint(&self, sql: &str) -> Option<String> {
+        with_stack(|| SqlText::reprint(sql))
+    }
+
     fn canonical_query(
         &self,
         sql: &str,

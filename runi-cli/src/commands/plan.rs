@@ -12,10 +12,15 @@ use clap::Args;
 use prost::Message;
 use runi_api::v1::{MakePlanRequest, Plan, UploadArtifactRequest};
 use runi_api::{Client, MAX_MESSAGE};
-use runi_lang::workspace::manifest::{KeyOwner, SignaturePurpose, TrustSettings, TrustedKey};
+use runi_lang::workspace::WorkingCopy;
+use runi_lang::workspace::manifest::{
+    self, DEFAULT_ENVIRONMENT, Environment, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey,
+};
+use runi_model::ir::RowRoute;
+use runi_model::location_pattern::LocationPattern;
 use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, TrustPolicy, verify};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -92,6 +97,117 @@ pub(super) fn make(
     shell: &Shell,
 ) -> Result<Plan, CommandError> {
     let artifact = artifact::open_or_build(source.artifact.as_ref(), global, shell)?;
+    let plan = request_plan(cluster, &artifact, source, global, shell)?;
+
+    report_directories(&plan, global, shell);
+    warn_about_shared_outputs(&artifact, &plan, global, shell)?;
+    Ok(plan)
+}
+
+/// Names the directories against which the cluster resolves relative paths. `runi up` uses its own
+/// workspace for all others too, whose scenarios would then read its files of the same name.
+pub(super) fn report_directories(plan: &Plan, global: &GlobalArgs, shell: &Shell) {
+    let root = WorkingCopy::find(global.directory());
+    for directory in &plan.working_directories {
+        let path = Path::new(directory);
+        let is_other_workspace = path.join(manifest::FILE).exists()
+            && root.as_ref().is_some_and(|root| !is_same_path(root, path));
+
+        if is_other_workspace {
+            shell.warn(&format!(
+                "the cluster resolves relative paths against another workspace, `{directory}`, so \
+                 runs read and write its files instead of those here; restart `runi up` in this \
+                 workspace, or give each herd a directory with `--data HERD=DIR`"
+            ));
+        } else {
+            let text = format!("`{directory}` in the cluster for relative paths");
+            shell.status(StatusTone::Note, "Using", &text);
+        }
+    }
+}
+
+fn is_same_path(one: &Path, other: &Path) -> bool {
+    let real = |path: &Path| path.canonicalize().ok();
+    real(one).is_some_and(|one| Some(one) == real(other))
+}
+
+/// Warns if the cluster would write an output of local runs. It only knows the environments that are
+/// deployed, and rejects their conflicts itself.
+fn warn_about_shared_outputs(
+    artifact: &Artifact,
+    plan: &Plan,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let environment = plan.environment.as_str();
+    if environment == DEFAULT_ENVIRONMENT {
+        return Ok(());
+    }
+
+    let files = artifact.files()?;
+    let text = files.get(manifest::FILE).map_or(&[][..], Vec::as_slice);
+    let settings = manifest::read(manifest::FILE, &String::from_utf8_lossy(text)).manifest;
+    let environments = &settings.environments;
+    let (Some(deployed), Some(local)) = (
+        environments.get(environment),
+        environments.get(DEFAULT_ENVIRONMENT),
+    ) else {
+        return Ok(());
+    };
+
+    let runs_here = WorkingCopy::find(global.directory()).is_some_and(|root| {
+        let mut directories = plan.working_directories.iter();
+        directories.any(|directory| is_same_path(&root, Path::new(directory)))
+    });
+    let has_same_servers =
+        deployed.connections == local.connections && deployed.stores == local.stores;
+    let is_same_storage = |location: &&String| {
+        if LocationPattern::new(location).is_local() {
+            runs_here
+        } else {
+            has_same_servers
+        }
+    };
+
+    let (written, written_locally) = (outputs(artifact, deployed), outputs(artifact, local));
+    let shared: Vec<&String> = written
+        .intersection(&written_locally)
+        .filter(is_same_storage)
+        .collect();
+    if let Some((first, others)) = shared.split_first() {
+        let others = match others.len() {
+            0 => String::new(),
+            count => format!(" and {}", plural(count as u64, "other output")),
+        };
+        shell.warn(&format!(
+            "the environments `{environment}` and `{DEFAULT_ENVIRONMENT}` both write \
+             `{first}`{others}; give one of them its own location with `outputs` in `[env.NAME]`"
+        ));
+    }
+    Ok(())
+}
+
+/// The locations of the valid rows in an environment. Empty if this version of Runi cannot read the
+/// artifact's pipelines, which the cluster may still run.
+fn outputs(artifact: &Artifact, environment: &Environment) -> BTreeSet<String> {
+    let pipelines = artifact.plan(&environment.name).ok().flatten();
+    let redirect = environment.outputs.as_deref();
+    pipelines
+        .iter()
+        .flatten()
+        .flat_map(|pipeline| &pipeline.sinks)
+        .filter(|sink| sink.route != RowRoute::Invalid)
+        .map(|sink| sink.location.redirected(&environment.name, redirect))
+        .collect()
+}
+
+fn request_plan(
+    cluster: &ClusterSession,
+    artifact: &Artifact,
+    source: &PlanSource,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Plan, CommandError> {
     let request = MakePlanRequest {
         artifact: artifact.digest().to_string(),
         environment: global.environment(),
@@ -107,10 +223,10 @@ pub(super) fn make(
     } else if let Some(plan) = cluster.find(shell, make_plan)? {
         return Ok(plan);
     } else {
-        sign_as_account(cluster, &artifact, global, shell)?;
+        sign_as_account(cluster, artifact, global, shell)?;
     }
 
-    upload(cluster, &artifact, &request.environment)?;
+    upload(cluster, artifact, &request.environment)?;
     cluster.call_and_warn(shell, make_plan)
 }
 

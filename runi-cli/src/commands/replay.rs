@@ -283,6 +283,14 @@ fn list_pending(
         shell.status(StatusTone::Note, "Found", &found);
         total += replay.pending.len();
 
+        if replay.computed_rows > 0 {
+            shell.note(&format!(
+                "{} cannot be replayed, because the result of a `select` has no source records; \
+                 correct the input or the step, and rerun the scenario",
+                plural(replay.computed_rows as u64, "more quarantined row")
+            ));
+        }
+
         if !replay.pending.is_empty() {
             shell.help(&match replay.unsupported_reason() {
                 Some(why) => not_replayable(part, &why, cluster_flags).hints.join("; "),

@@ -45,7 +45,11 @@ pub(crate) fn run_server(
     let node = &args.node;
     let directory = node.local.directory(global)?;
     let mut data = node.data_directories(global)?;
-    if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
+    let shared_root = WorkingCopy::find(global.directory()).filter(|_| data.is_empty());
+    let apply_in = shared_root
+        .as_ref()
+        .map_or("a workspace", |_| "this workspace");
+    if let Some(root) = shared_root {
         let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
         data.push(DataDirectory::new(DirectoryScope::Shared, path));
     }
@@ -95,7 +99,9 @@ pub(crate) fn run_server(
         let agent = node.start(connector, &server.servers(), data, &exports, shell)?;
         server.enable_deployments(directory.join("builds"), launcher(Arc::clone(&agent)));
         if server.is_bootstrap_node() {
-            shell.help("run `runi apply` in a workspace, in another terminal");
+            shell.help(&format!(
+                "run `runi apply` in {apply_in}, in another terminal"
+            ));
         }
 
         tokio::select! {

@@ -5,8 +5,17 @@ use runi_interop::ImportedContracts;
 use runi_interop::generate::{FileState, GeneratedFileOutcome};
 use serde_json::{Value, json};
 
-/// Prints whether each contract matches its source.
-pub(crate) fn print_drift(outcomes: &[GeneratedFileOutcome], shell: &Shell) {
+/// Prints the parts of the sources that no contract can express, and whether each contract matches the
+/// rest of its source.
+pub(crate) fn print_drift(
+    outcomes: &[GeneratedFileOutcome],
+    sources: &[(String, ImportedContracts)],
+    shell: &Shell,
+) {
+    for (source, imported) in sources {
+        print_losses("not compared", source, imported, shell);
+    }
+
     for GeneratedFileOutcome {
         name,
         path,
@@ -92,12 +101,16 @@ pub(crate) fn print_remarks(sources: &[(String, ImportedContracts)], shell: &She
         for note in &imported.notes {
             shell.note(&format!("{}: {}", note.at, note.message));
         }
-        for loss in &imported.losses {
-            let line = loss
-                .line
-                .map_or_else(String::new, |line| format!(":{line}"));
-            shell.warn(&format!("not imported: {source}{line}: {loss}"));
-        }
+        print_losses("not imported", source, imported, shell);
+    }
+}
+
+fn print_losses(effect: &str, source: &str, imported: &ImportedContracts, shell: &Shell) {
+    for loss in &imported.losses {
+        let line = loss
+            .line
+            .map_or_else(String::new, |line| format!(":{line}"));
+        shell.warn(&format!("{effect}: {source}{line}: {loss}"));
     }
 }
 

@@ -185,6 +185,65 @@ fn a_version_that_fails_is_never_reported_as_equal() {
 }
 
 #[test]
+fn a_run_that_only_the_new_version_fails_is_the_headline() {
+    let space = space(FEATURE);
+    space.replace("features/all.dsl", "amount * 2", "10 // amount");
+
+    let result = space.runi(&["ci", "--with-data"]).exits(1);
+
+    assert_eq!(
+        result.stdout.matches("version of `sales` fails").count(),
+        1,
+        "{}",
+        result.stdout
+    );
+    let comment = space.text(".runi/ci/comment.md");
+    assert!(
+        comment.contains("Runi: ❌ the new version fails to build 4 datasets"),
+        "{comment}"
+    );
+
+    // A change that repairs the run passes.
+    let space = space.committed();
+    space.write("features/all.dsl", FEATURE);
+    space.runi(&["ci", "--with-data"]).exits(0);
+}
+
+#[test]
+fn only_aggregated_floats_have_a_tolerance() {
+    let feature = |seconds: u32| {
+        format!(
+            "Feature: F\n\nScenario: times\n  \
+             @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  \
+             @do select id, cast({seconds} + id as double) as seconds from raw\n  @sink\n\n\
+             Scenario: total\n  @do select sum(seconds) as seconds from times\n  @sink\n"
+        )
+    };
+    let space = space(&feature(1_700_000_000));
+    space.write("features/all.dsl", feature(1_700_000_001));
+
+    space.runi(&["diff", "--with-data"]).stdout_has(&[
+        "times: 4 rows: 4 changed",
+        "total (downstream): 1 row, equal within tolerance",
+        "floats differ within tolerance in 1 row",
+    ]);
+}
+
+#[test]
+fn a_dataset_that_is_named_after_its_path_can_move() {
+    let feature = "Feature: F\n\nScenario: ids\n  \
+        @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  @do select id from raw\n  \
+        @sink(type=csv, path=\"out/old.csv\")\n";
+    let space = space(feature);
+    space.replace("features/all.dsl", "old.csv", "new.csv");
+
+    assert_eq!(
+        counts(&data_diff(&space)),
+        json!([["new", "changed", 0, 0, 0]])
+    );
+}
+
+#[test]
 fn samples_never_show_sensitive_values() {
     let copy = "Feature: F\n\nScenario: copy\n  \
                 @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  \
@@ -197,6 +256,7 @@ fn samples_never_show_sensitive_values() {
     );
     let data = data_diff(&space);
     assert_eq!(counts(&data), json!([["copy", "changed", 0, 0, 4]]));
+    assert_eq!(data["datasets"][0]["samples"], json!([]));
     assert!(
         !data.to_string().to_lowercase().contains("x.org"),
         "{data:#}"

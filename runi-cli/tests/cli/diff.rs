@@ -173,6 +173,20 @@ fn the_terminal_view_fits_a_screen() {
 }
 
 #[test]
+fn changes_that_need_attention_come_before_the_details_of_others() {
+    let fields = |ty: &str| -> String { (0..10).map(|n| format!("  f{n}  {ty}\n")).collect() };
+    let contract = |ty: &str| format!("Contract: Wide\n\n{}", fields(ty));
+    let space = Space::rows("id,name\n1,a\n");
+    space.write("contracts/wide.contract", contract("string"));
+    let space = space.committed();
+
+    space.write("contracts/wide.contract", contract("int64"));
+    let shown = space.runi(&["diff"]).exits(1).stdout;
+
+    assert_eq!(shown.matches("× T008").count(), 10, "{shown}");
+}
+
+#[test]
 fn the_same_change_of_several_contracts_is_shown_once() {
     let space = Space::rows("id,name\n1,a\n");
     for name in ["A", "B", "C", "D"] {

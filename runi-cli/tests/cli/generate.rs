@@ -488,3 +488,15 @@ fn generated_contracts_pass_the_check_if_types_span_tables_or_files() {
     assert!(space.text("contracts/trade.contract").contains("BUY"));
     space.runi(&["check"]).exits(0);
 }
+
+#[test]
+fn a_check_names_what_it_does_not_compare() {
+    let table = "create table t (id int, at timestamp default now());";
+    let space = workspace(&[("t.sql", table)]);
+    space.runi(&["contract", "gen", "t.sql"]).exits(0);
+
+    space
+        .runi(&["contract", "gen", "t.sql", "--check"])
+        .exits(0)
+        .stderr_has(&["not compared: t.sql: t.at: the default `now()` is dropped"]);
+}

@@ -63,6 +63,22 @@ fn data_in_the_workspace_keeps_its_path() {
 }
 
 #[test]
+fn the_contract_accepts_the_rows_of_all_files() {
+    for (extension, first, second) in [
+        ("csv", "id,v\n1,1\n", "id,v\n2,2.5\n"),
+        ("jsonl", "{\"id\":1,\"v\":1}\n", "{\"id\":2,\"v\":2.5}\n"),
+    ] {
+        let space = Space::empty();
+        space.write(&format!("in/day-1.{extension}"), first);
+        space.write(&format!("in/day-2.{extension}"), second);
+
+        space.runi(&["init", "--from", "in"]).exits(0);
+        space.runi(&["run"]).exits(0);
+        assert_eq!(space.table("out/day.parquet").len(), 2, "{extension}");
+    }
+}
+
+#[test]
 fn words_for_null_reach_the_source() {
     let space = Space::empty();
     space.write("planes.csv", "id,seats,speed\n1,NA,\n2,55,432\n3,182,NA\n");

@@ -54,6 +54,21 @@ fn waiting(space: &Space) -> Vec<Value> {
 }
 
 #[test]
+fn rows_that_are_quarantined_after_a_select_are_counted() {
+    let step = "  @step(name=Totals)\n    @then \"is small\": total < 2\n    \
+        @do select name, sum(id) as total from rows group by name\n\n  Then all";
+    let space = Space::rows_with("id,name\n1,a\n2,b\nx,c\n", &[("  Then all", step)]);
+
+    for _ in 0..2 {
+        space.runi(&["run", "--force"]).exits(0);
+        space.runi(&["replay", "copy-rows"]).exits(0).stderr_has(&[
+            "1 record in the quarantine",
+            "1 more quarantined row cannot be replayed",
+        ]);
+    }
+}
+
+#[test]
 fn mended_records_arrive_once_with_their_hidden_cells() {
     let space = shop(NEW_FILES);
     space.runi(&["run"]).exits(0);

@@ -96,6 +96,26 @@ fn json_lists_every_scenario() {
 }
 
 #[test]
+fn runs_and_tests_show_the_warnings_of_their_scenarios() {
+    let space = Space::rows("id,name\n1,a\n");
+    space.write(
+        "features/half.dsl",
+        "Feature: Half\n\nScenario: Half\n  \
+         @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  \
+         @step(name=Divide)\n    @do half = id / 2\n  \
+         @sink(type=csv, path=\"out/half.csv\")\n",
+    );
+
+    let warning = ["features/half.dsl:6:", "warning[W0215]", "`runi check`"];
+    for command in [&["run"][..], &["run", "half"], &["test"]] {
+        space.runi(command).exits(0).stderr_has(&warning);
+    }
+
+    let other = space.runi(&["run", "copy-rows"]).exits(0);
+    assert!(!other.stderr.contains("W0215"), "{}", other.stderr);
+}
+
+#[test]
 fn verbose_prints_the_counts_of_each_stage() {
     let space = Space::rows("id,name\n1,a\nx,b\n");
     let quiet = space.runi(&["run"]).exits(0);

@@ -74,7 +74,7 @@ impl DatasetSources {
 
     /// The directory against which a herd's relative paths resolve: the one that it has pinned, at its
     /// current path, or else the one that it would get.
-    fn working_directory(&self, herd: &HerdId) -> Option<HerdDirectory> {
+    pub(crate) fn working_directory(&self, herd: &HerdId) -> Option<HerdDirectory> {
         let pinned = self
             .storage
             .get(herd)

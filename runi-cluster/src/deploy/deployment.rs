@@ -119,6 +119,13 @@ impl DeployedScenario {
         schedule.is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
     }
 
+    /// Whether it reads or writes a relative path.
+    pub(crate) fn has_relative_paths(&self) -> bool {
+        let outputs = self.outputs.iter().map(|output| &output.location);
+        let mut locations = self.inputs.iter().chain(outputs);
+        locations.any(|location| LocationPattern::new(location).is_relative())
+    }
+
     /// The time zone of its days or months.
     pub(crate) fn zone(&self) -> Zone {
         self.interval_zone.unwrap_or_default()

@@ -4,10 +4,11 @@
 //! a canonical form: once with the types of the old version and once with those of the new one.
 
 use super::MakeEngine;
-use runi_model::contract::{Contract, Field};
+use runi_model::contract::{Contract, ContractRule, Field};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    CanonicalSql, SqlEngine, SqlEquivalence, common_relation, replace_names, same_tokens,
+    CanonicalSql, SqlEngine, SqlEquivalence, common_relation, replace_names, same_syntax,
+    same_tokens,
 };
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,9 @@ impl<'a> ConditionCache<'a> {
 
     /// How the condition of a new rule relates to that of an old one.
     pub(super) fn relate(&self, old: usize, new: usize) -> SqlEquivalence {
-        if self.is_same_text(old, new) {
+        if self.is_same_text(old, new)
+            || same_syntax(&**self.engine(), self.sql(0, old), self.sql(1, new))
+        {
             return SqlEquivalence::Same;
         }
         let (Some(old), Some(new)) = (self.forms(0, old), self.forms(1, new)) else {
@@ -63,6 +66,46 @@ impl<'a> ConditionCache<'a> {
             Some(old.as_ref()?.relate(new.as_ref()?))
         };
         common_relation([relation(&old[0], &new[0]), relation(&old[1], &new[1])])
+    }
+
+    /// Whether the new rules together reject every row that an old rule rejects.
+    pub(super) fn is_implied_by_new_rules(&self, old: usize) -> bool {
+        self.is_implied(0, old)
+    }
+
+    /// Whether the old rules together reject every row that a new rule rejects.
+    pub(super) fn is_implied_by_old_rules(&self, new: usize) -> bool {
+        self.is_implied(1, new)
+    }
+
+    /// Whether a rule follows from those rules of the other version whose policy is at least as
+    /// strict, under the types of both versions.
+    fn is_implied(&self, side: usize, index: usize) -> bool {
+        let [old, new] = self.contracts;
+        let (own, other) = if side == 0 { (old, new) } else { (new, old) };
+        let Some(rule) = own.rules.get(index).filter(|_| !other.rules.is_empty()) else {
+            return false;
+        };
+
+        // A condition that can fail may depend on one that guards it, as in `b <> 0 and a / b > 1`.
+        let types = schema(own, |name| name);
+        let typed = self.engine().expr(&rule.sql, &types, &Vec::new());
+        if !typed.is_ok_and(|typed| typed.fallible.is_none()) {
+            return false;
+        }
+
+        let policy = rule.on_fail.unwrap_or(own.on_fail);
+        let premises: Vec<&CanonicalForms> = (other.rules.iter().enumerate())
+            .filter(|(_, premise)| premise.on_fail.unwrap_or(other.on_fail) >= policy)
+            .filter_map(|(at, _)| self.forms(1 - side, at))
+            .collect();
+
+        self.forms(side, index).is_some_and(|forms| {
+            forms.iter().enumerate().all(|(version, form)| {
+                let known = premises.iter().filter_map(|it| it.get(version)?.as_ref());
+                form.as_ref().is_some_and(|form| form.follows_from(known))
+            })
+        })
     }
 
     /// The optional fields that only the new version has.
@@ -186,6 +229,20 @@ impl<'a> ConditionCache<'a> {
             })
         }))
     }
+}
+
+/// The first row rule that reads a column. A rule with errors may read any.
+pub(super) fn rule_that_reads<'c>(
+    contract: &'c Contract,
+    column: &str,
+    make_engine: MakeEngine<'_>,
+) -> Option<&'c ContractRule> {
+    contract.rules.iter().find(|rule| {
+        let typed = make_engine().expr(&rule.sql, &schema(contract, |name| name), &Vec::new());
+        typed
+            .ok()
+            .is_none_or(|typed| typed.reads.iter().any(|(name, _)| name == column))
+    })
 }
 
 /// The fields of a contract as columns. `name` translates their names to those that the condition

@@ -3,7 +3,6 @@
 
 use super::ContractComparison;
 use super::bounds::{BoundShift, RangeLimits, compare_numbers};
-use super::keys::primary_key;
 use super::pattern::{self, PatternDifference};
 use crate::text::code_or_unset;
 use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
@@ -39,16 +38,6 @@ fn violations(field: &str, rule: &str) -> ProbeQuery {
 
 fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
-    // Key columns are required even without `@required`.
-    let in_key = |contract: &Contract, name: &String| {
-        contract
-            .keys
-            .iter()
-            .any(|key| key.primary && key.columns.contains(name))
-    };
-    let old_in_key = in_key(cx.old.contract, &old.name);
-    let new_in_key = in_key(cx.new.contract, &new.name);
-
     let kind = |field: &Field| {
         if field.is_required() {
             "required"
@@ -57,28 +46,15 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         }
     };
 
-    // The strictest policy wins.
-    let policy = |contract: &Contract, field: &Field, in_key: bool| {
-        let policies = [
-            field.rules.required,
-            in_key.then(|| primary_key(contract)?.on_fail),
-        ];
-        policies
-            .into_iter()
-            .flatten()
-            .map(|policy| policy.unwrap_or(contract.on_fail))
-            .max()
-    };
-
+    // If both versions reject nulls, their policies are compared with those of the other rules.
     match (
-        old.is_required() || old_in_key,
-        new.is_required() || new_in_key,
+        cx.old.contract.null_policy(old),
+        cx.new.contract.null_policy(new),
     ) {
-        (false, true) => {
+        (None, policy @ Some(_)) => {
             let probe_query = ProbeQuery::Nulls {
                 column: old.name.clone(),
             };
-            let policy = policy(cx.new.contract, new, new_in_key);
             cx.report_tag(
                 &rules::N001,
                 old,
@@ -89,8 +65,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             .probe_query(probe_query)
             .policy(policy);
         }
-        (true, false) => {
-            let policy = policy(cx.old.contract, old, old_in_key);
+        (policy @ Some(_), None) => {
             cx.report_tag(
                 &rules::N002,
                 old,
@@ -384,6 +359,7 @@ fn is_same_value(a: &str, b: &str, ty: &DataType) -> bool {
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json
     );
     same_tokens(a, b)
+        || (*ty == DataType::Boolean && a.eq_ignore_ascii_case(b))
         || (ty.is_numeric() && compare_numbers(a, b).is_some_and(std::cmp::Ordering::is_eq))
         || (nested && json(a).is_some_and(|a| Some(a) == json(b)))
 }

@@ -5,7 +5,7 @@ use super::{ContractComparison, constraints, governance, policies, types};
 use crate::text::{listed, shortened};
 use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
-use runi_model::contract::{Contract, Field, OnFail};
+use runi_model::contract::{Contract, Field, FieldPath, OnFail};
 use runi_model::scalar::Date;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,10 +109,9 @@ fn compare_nested_fields(cx: &mut ContractComparison<'_>, old: &Field, new: &Fie
         let Some(after) = new.at_path(path) else {
             continue;
         };
-        // An added field is null in existing rows, so its rules are new rules.
         let before = old
             .at_path(path)
-            .unwrap_or_else(|| Field::new(format!("{}{path}", old.name), after.ty.clone()));
+            .unwrap_or_else(|| before_it_was_added(old, path, &after));
 
         constraints::compare(cx, &before, &after);
         policies::field(cx, &before, &after);
@@ -122,6 +121,20 @@ fn compare_nested_fields(cx: &mut ContractComparison<'_>, old: &Field, new: &Fie
     for change in cx.changes.iter_mut().skip(first) {
         change.columns = vec![old.name.clone()];
     }
+}
+
+/// The baseline for a nested field that the `old` column lacks. It is null in existing rows, so they
+/// can violate only `@required`, and only if they have its parent.
+fn before_it_was_added(old: &Field, path: &FieldPath, added: &Field) -> Field {
+    let mut before = Field::new(format!("{}{path}", old.name), added.ty.clone());
+    before.rules.clone_from(&added.rules);
+
+    let mut parent = path.clone();
+    parent.0.pop();
+    if old.at_path(&parent).is_some() {
+        before.rules.required = None;
+    }
+    before
 }
 
 /// Describes a changed description, which may be empty in one of the versions.

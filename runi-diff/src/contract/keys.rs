@@ -21,12 +21,8 @@ fn describe_columns(columns: &[String]) -> String {
     format!("`({})`", columns.join(", "))
 }
 
-pub(super) fn primary_key(contract: &Contract) -> Option<&UniqueKey> {
-    contract.keys.iter().find(|key| key.primary)
-}
-
 fn primary(cx: &mut ContractComparison<'_>) {
-    let (old, new) = match (primary_key(cx.old.contract), primary_key(cx.new.contract)) {
+    let (old, new) = match (cx.old.contract.primary_key(), cx.new.contract.primary_key()) {
         (None, None) => return,
         (None, Some(new)) => {
             cx.report(
@@ -177,7 +173,7 @@ impl<'c> UniqueSets<'c> {
         }
         Self {
             contract,
-            primary: primary_key(contract).map(|key| (set(key), key)),
+            primary: contract.primary_key().map(|key| (set(key), key)),
             others,
         }
     }

@@ -3,7 +3,7 @@
 use super::ContractComparison;
 use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
 use runi_model::compatibility::rules;
-use runi_model::contract::{Field, OnFail};
+use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::probe::{ProbeQuery, RuleName};
 use runi_model::types::DataType;
 
@@ -70,12 +70,15 @@ fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: Pol
 }
 
 pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
+    // If only the key requires the field, a change of its policy is reported once, for the key.
+    let has_required_tag = old.is_required() || new.is_required();
+
     // The outer option is `None` if the version lacks the rule, and the inner one if the rule uses
     // the contract's policy. A string has no values that an enum could reject.
-    let policies = |field: &Field| -> [Option<Option<OnFail>>; 8] {
+    let policies = |contract: &Contract, field: &Field| -> [Option<Option<OnFail>>; 8] {
         let rules = &field.rules;
         [
-            rules.required,
+            contract.required_rule(field).filter(|_| has_required_tag),
             rules.unique.as_ref().map(|key| key.on_fail),
             rules.range.as_ref().map(|range| range.on_fail),
             rules.length.as_ref().map(|range| range.on_fail),
@@ -97,10 +100,11 @@ pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         "type",
     ];
 
-    for (tag, (before, after)) in tags
-        .into_iter()
-        .zip(policies(old).into_iter().zip(policies(new)))
-    {
+    let pairs = std::iter::zip(
+        policies(cx.old.contract, old),
+        policies(cx.new.contract, new),
+    );
+    for (tag, (before, after)) in tags.into_iter().zip(pairs) {
         let (Some(before), Some(after)) = (before, after) else {
             continue;
         };

@@ -1,4 +1,5 @@
-//! Compares row rules. They are matched by title first, then by condition.
+//! Compares row rules. They are matched by title first, then by condition. Those that remain are
+//! judged against all rules of the other version, so splitting or merging rules is compatible.
 
 use super::ContractComparison;
 use super::conditions::ConditionCache;
@@ -29,6 +30,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
         }
     }
 
+    let mut removed: Vec<IndexedRule<'_>> = Vec::new();
     for (index, rule) in unmatched {
         // The text is compared first, because that needs no engine.
         let same_text = added
@@ -53,31 +55,77 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
                 }
                 compare_rule(cx, &conditions, (index, rule), (new_index, new_rule));
             }
-            None => {
-                cx.report(
-                    &rules::Q002,
-                    &rule.title,
-                    format!("the rule \"{}\" was removed: `{}`", rule.title, rule.sql),
-                )
-                .at(Some(&format!("rule/{index}")), None)
-                .old_policy(rule.on_fail);
-            }
+            None => removed.push((index, rule)),
         }
     }
 
-    for (index, rule) in added {
-        let change = cx
-            .report(
-                &rules::Q001,
-                &rule.title,
-                format!("the rule \"{}\" was added: `{}`", rule.title, rule.sql),
-            )
-            .at(None, Some(&format!("rule/{index}")))
-            .probe_query(violations(rule))
-            .policy(rule.on_fail);
-        if conditions.accepts_all_old_rows(index) {
-            change.verdicts(Compatible, Compatible);
+    for old_rule in removed {
+        let is_successor = |new_rule: &IndexedRule<'_>| is_edit(&conditions, old_rule, *new_rule);
+        match added.iter().position(is_successor) {
+            Some(found) => compare_rule(cx, &conditions, old_rule, added.remove(found)),
+            None => report_removed(cx, &conditions, old_rule),
         }
+    }
+    for new_rule in added {
+        report_added(cx, &conditions, new_rule);
+    }
+}
+
+/// Whether an untitled rule was tightened or loosened to become another one. One part of a rule that
+/// was split is looser than the whole, but the other parts make up for it.
+fn is_edit(
+    conditions: &ConditionCache<'_>,
+    (old_index, old): IndexedRule<'_>,
+    (new_index, new): IndexedRule<'_>,
+) -> bool {
+    if is_titled(old) || is_titled(new) {
+        return false;
+    }
+    match conditions.relate(old_index, new_index) {
+        SqlEquivalence::Looser => !conditions.is_implied_by_new_rules(old_index),
+        SqlEquivalence::Tighter => !conditions.is_implied_by_old_rules(new_index),
+        _ => false,
+    }
+}
+
+fn report_removed(
+    cx: &mut ContractComparison<'_>,
+    conditions: &ConditionCache<'_>,
+    (index, rule): IndexedRule<'_>,
+) {
+    let is_implied = conditions.is_implied_by_new_rules(index);
+    let mut message = format!("the rule \"{}\" was removed: `{}`", rule.title, rule.sql);
+    if is_implied {
+        message.push_str("; the new rules imply it");
+    }
+
+    let change = cx
+        .report(&rules::Q002, &rule.title, message)
+        .at(Some(&format!("rule/{index}")), None)
+        .old_policy(rule.on_fail);
+    if is_implied {
+        change.verdicts(Compatible, Compatible);
+    }
+}
+
+fn report_added(
+    cx: &mut ContractComparison<'_>,
+    conditions: &ConditionCache<'_>,
+    (index, rule): IndexedRule<'_>,
+) {
+    let is_implied = conditions.is_implied_by_old_rules(index);
+    let mut message = format!("the rule \"{}\" was added: `{}`", rule.title, rule.sql);
+    if is_implied {
+        message.push_str("; the old rules imply it");
+    }
+
+    let change = cx
+        .report(&rules::Q001, &rule.title, message)
+        .at(None, Some(&format!("rule/{index}")))
+        .probe_query(violations(rule))
+        .policy(rule.on_fail);
+    if is_implied || conditions.accepts_all_old_rows(index) {
+        change.verdicts(Compatible, Compatible);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Compares types, including nested ones.
 
-use super::{ChangeBuilder, ContractComparison, fields};
+use super::{ChangeBuilder, ContractComparison, conditions, fields};
 use crate::text::listed;
 use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review, Widening};
@@ -143,10 +143,11 @@ pub(super) fn compare(
                 .probe_query(location.uncastable_values(new));
         }
         (Date, Timestamp { zone, .. }) => {
+            let has_rule = affected_rule(cx, location, old).is_some();
             let change = report(cx, location, &rules::T006, message());
             if zone.is_some() {
                 change.verdicts(Breaking, Breaking);
-            } else if is_cast {
+            } else if is_cast && !has_rule {
                 change.verdicts(Breaking, Compatible);
             }
         }
@@ -167,7 +168,7 @@ pub(super) fn compare(
                 *new_scale,
             );
             if before.0 <= after.0 && before.1 <= after.1 {
-                report(cx, location, &rules::T003, message());
+                report_widening(cx, location, &rules::T003, old, message());
             } else {
                 report_narrowing(
                     cx,
@@ -180,6 +181,45 @@ pub(super) fn compare(
         }
         _ => numbers(cx, location, old, new, message()),
     }
+}
+
+/// Reports a type that holds all values of the old one, but has other arithmetic or another text. A
+/// rule may then reject a value that it used to accept.
+fn report_widening(
+    cx: &mut ContractComparison<'_>,
+    location: &TypeLocation<'_>,
+    rule: &'static CompatibilityRule,
+    old: &DataType,
+    message: String,
+) {
+    match affected_rule(cx, location, old) {
+        Some(affected) => {
+            let message = format!("{message}; {affected} may now reject other rows");
+            report(cx, location, rule, message).verdicts(Widening, Review);
+        }
+        None => {
+            report(cx, location, rule, message);
+        }
+    }
+}
+
+/// Describes a rule of the new version whose result depends on the type of the column.
+fn affected_rule(
+    cx: &ContractComparison<'_>,
+    location: &TypeLocation<'_>,
+    old: &DataType,
+) -> Option<String> {
+    let (contract, column) = (cx.new.contract, location.new_column());
+
+    // A `float32` rounds both the values and the bounds.
+    let own = &contract.field(column)?.rules;
+    let has_range = own.range.is_some() || own.nested.iter().any(|it| it.rules.range.is_some());
+    if has_range && *old == DataType::Float32 {
+        return Some("its `@range`".to_owned());
+    }
+
+    let rule = conditions::rule_that_reads(contract, column, cx.make_engine)?;
+    Some(format!("the rule \"{}\"", rule.title))
 }
 
 /// Reports a type that cannot hold all values of the old one. If the old type cannot hold all
@@ -221,22 +261,21 @@ fn numbers(
                 );
             }
         }
-        (.., Float32, Float64) => {
-            report(cx, location, &rules::T001, message);
-        }
+        (.., Float32, Float64) => report_widening(cx, location, &rules::T001, old, message),
         (.., Float64, Float32) => report_narrowing(cx, location, new, message, true),
         (Some((low, high)), _, _, Float32 | Float64) => {
             let exact: i128 = if *new == Float32 { 1 << 24 } else { 1 << 53 };
-            let change = report(cx, location, &rules::T002, message);
             if high > exact || low < -exact {
-                change.verdicts(Widening, Review);
+                report(cx, location, &rules::T002, message).verdicts(Widening, Review);
+            } else {
+                report_widening(cx, location, &rules::T002, old, message);
             }
         }
         (Some((low, high)), _, _, Decimal { precision, scale }) => {
             let digits = u32::from(precision.saturating_sub(u8::try_from(*scale).unwrap_or(0)));
             let limit = 10_i128.checked_pow(digits).unwrap_or(i128::MAX);
             if high < limit && low > -limit {
-                report(cx, location, &rules::T002, message);
+                report_widening(cx, location, &rules::T002, old, message);
             } else {
                 report_narrowing(cx, location, new, message, false);
             }

@@ -1,11 +1,13 @@
 //! Compares guards, actions and promises of steps, inline or reusable.
 
+use super::matching::are_pairwise_same;
+use super::query_change;
 use super::sql::lost_columns;
 use super::sql::{
     SqlSchemas, ViewSchemas, changed_columns, has_renamed_view, relate, relate_all, relate_queries,
     schema_after,
 };
-use super::{FeatureComparison, shorten, words};
+use super::{FeatureComparison, shorten};
 use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody};
 use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{
@@ -15,7 +17,7 @@ use runi_model::compatibility::rules::{
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::schema::Schema;
-use runi_model::sql::{SqlEquivalence, same_tokens};
+use runi_model::sql::{SqlEngine, SqlEquivalence, same_syntax};
 use runi_model::text::quoted;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -200,8 +202,8 @@ fn actions(
     // The same text has another meaning if it contains a view name that now belongs to another
     // view.
     let is_same = |(old, new): &(&DoBlock, &DoBlock)| {
-        let old = action_source(&old.action);
-        same_tokens(&old, &action_source(&new.action)) && !has_renamed_view(&old, &cx.renamed)
+        is_same_action(engine, old, new)
+            && !has_renamed_view(&action_source(&old.action), &cx.renamed)
     };
 
     // Skip the common start and end, and compare the rest one by one.
@@ -255,6 +257,30 @@ fn actions(
         },
         bindings: last.bindings,
     }
+}
+
+/// Whether two actions differ only in layout, comments and the case of keywords.
+fn is_same_action(engine: &dyn SqlEngine, old: &DoBlock, new: &DoBlock) -> bool {
+    match (&old.action, &new.action) {
+        (StepAction::Assign(old), StepAction::Assign(new)) => {
+            are_pairwise_same(old, new, |(old_target, old), (new_target, new)| {
+                old_target.value == new_target.value && same_syntax(engine, &old.text, &new.text)
+            })
+        }
+        (StepAction::DropWhere(old), StepAction::DropWhere(new))
+        | (StepAction::KeepWhere(old), StepAction::KeepWhere(new))
+        | (StepAction::Query(old), StepAction::Query(new)) => {
+            same_syntax(engine, &old.text, &new.text)
+        }
+        (old, new) => action_source(old) == action_source(new),
+    }
+}
+
+/// Whether the actions of two steps differ only in layout, comments and the case of keywords.
+pub(super) fn has_same_actions(engine: &dyn SqlEngine, old: &StepBody, new: &StepBody) -> bool {
+    are_pairwise_same(&old.actions, &new.actions, |old, new| {
+        is_same_action(engine, old, new)
+    })
 }
 
 /// The rule for an action that was added, removed or replaced by another kind.
@@ -324,7 +350,17 @@ fn action(
             (StepAction::Query(_), StepAction::Query(_))
         ) =>
         {
-            describe_query_change(&before, &after)
+            query_change::describe(&before, &after, |edited| {
+                let bindings = &context.bindings;
+                relate_queries(
+                    cx.engine,
+                    &before,
+                    edited,
+                    views,
+                    bindings,
+                    &BTreeMap::new(),
+                ) == SqlEquivalence::Same
+            })
         }
         _ => format!(
             "the action is now `{}`, was `{}`{}",
@@ -360,38 +396,6 @@ fn action(
     };
     cx.report(rule, part, message, Some(old.range), Some(new.range))
         .columns = columns;
-}
-
-/// Describes the first to the last difference between two queries.
-fn describe_query_change(old: &str, new: &str) -> String {
-    let (old, new) = (words(old), words(new));
-    let start = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
-    let limit = old.len().min(new.len()) - start;
-    let end = old
-        .iter()
-        .rev()
-        .zip(new.iter().rev())
-        .take(limit)
-        .take_while(|(a, b)| a == b)
-        .count();
-
-    let changed = |words: &[String]| {
-        shorten(
-            &words
-                .get(start..words.len() - end)
-                .unwrap_or_default()
-                .join(" "),
-        )
-    };
-    let (before, after) = (changed(&old), changed(&new));
-
-    match (before.is_empty(), after.is_empty()) {
-        // The text is the same, but names or schemas that it uses changed.
-        (true, true) => "the `select` has the same text, but its meaning changed".to_owned(),
-        (true, false) => format!("the `select` now also contains `{after}`"),
-        (false, true) => format!("the `select` no longer contains `{before}`"),
-        (false, false) => format!("the `select` now contains `{after}` instead of `{before}`"),
-    }
 }
 
 fn names(list: &[Spanned<String>]) -> Vec<String> {
@@ -511,7 +515,7 @@ fn assignments(
 }
 
 /// An action in source syntax.
-pub(super) fn action_source(action: &StepAction) -> String {
+fn action_source(action: &StepAction) -> String {
     match action {
         StepAction::Assign(list) => list
             .iter()

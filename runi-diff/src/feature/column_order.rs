@@ -6,10 +6,10 @@
 use crate::text::listed;
 use runi_model::ir::{NodeId, Pipeline, QueryNode};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{SqlEngine, TypedQuery};
+use runi_model::sql::SqlEngine;
 
-/// Describes the effect of the new column order on a `select`. Returns `None` if it refers to all
-/// columns by name. `old_schema` returns the previous schema of a view.
+/// Describes the effect of the new column order on a `select`. Returns `None` if it provably refers
+/// to all columns by name. `old_schema` returns the previous schema of a view.
 pub(super) fn effect<'p>(
     engine: &dyn SqlEngine,
     new: &Pipeline,
@@ -24,11 +24,20 @@ pub(super) fn effect<'p>(
         now.push((name.clone(), schema.clone()));
         with_old_order.push((name.clone(), reordered.unwrap_or_else(|| schema.clone())));
     }
-    if moved.is_empty() || has_same_rows(engine, query, &now, &with_old_order) {
+    if moved.is_empty() {
         return None;
     }
+
+    // Without a normal form, nothing proves that the order is irrelevant.
+    let [now, with_old_order] = [now, with_old_order]
+        .map(|views| engine.canonical_rows(&query.sql, &views, &query.bindings));
+    let verb = match now.zip(with_old_order) {
+        Some((now, with_old_order)) if now == with_old_order => return None,
+        Some(_) => "uses",
+        None => "may use",
+    };
     Some(format!(
-        "it uses columns of {} by position, and they are now in another order",
+        "it {verb} columns of {} by position, and they are now in another order",
         listed(moved)
     ))
 }
@@ -48,33 +57,4 @@ fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
     };
     let columns: Vec<Column> = new.columns.iter().map(reordered).collect();
     (columns != new.columns).then_some(Schema { columns })
-}
-
-/// Whether a `select` returns the same rows for both column orders. Output columns are matched by
-/// name.
-fn has_same_rows(
-    engine: &dyn SqlEngine,
-    query: &QueryNode,
-    one: &[(String, Schema)],
-    other: &[(String, Schema)],
-) -> bool {
-    let form = |views| engine.canonical_rows(&query.sql, views, &query.bindings);
-    match (form(one), form(other)) {
-        (None, None) => {
-            // Without a canonical form, fall back to comparing column lineage.
-            let origins = |views| {
-                engine
-                    .query(&query.sql, views, &query.bindings)
-                    .ok()
-                    .map(sorted_by_name)
-            };
-            origins(one) == origins(other)
-        }
-        (one, other) => one == other,
-    }
-}
-
-fn sorted_by_name(mut typed: TypedQuery) -> TypedQuery {
-    typed.columns.sort_by(|a, b| a.name.cmp(&b.name));
-    typed
 }

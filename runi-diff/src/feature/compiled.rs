@@ -9,7 +9,7 @@ use super::arguments::changed_arguments;
 use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks, has_same_items, source_of, source_pairs};
 use super::new_columns::schema;
-use super::sql::{SqlSchemas, ViewSchemas, relate};
+use super::sql::{SqlSchemas, ViewSchemas, is_same_assertion, relate};
 use super::{FeatureComparison, INTERVAL_BOUNDS, column_order, is_same_zone, new_columns, shorten};
 use crate::change::ChangedItem;
 use crate::impact::has_impact;
@@ -20,12 +20,12 @@ use runi_model::compatibility::rules::{P004, R011, W010};
 use runi_model::contract::{Contract, UniqueKey};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    AssertNode, CheckNode, ContractBinding, CursorLookback, Lookahead, NodeId, NodeKind, Pipeline,
+    CheckNode, ContractBinding, CursorLookback, Lookahead, NodeId, NodeKind, Pipeline,
     PipelineNode, QualityNode, RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceNode,
     SourceOrigin, StreamSpec, WriteMode,
 };
 use runi_model::schema::Schema;
-use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence, token_form};
+use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence};
 use runi_model::types::DataType;
 use serde::Serialize;
 use serde_json::Value;
@@ -324,21 +324,10 @@ impl<'a> PipelinePair<'a> {
             .collect();
         let mut changes = changed_fields(&old_settings, &without_parts(self.new, self.old));
 
-        let assertion = |assert: &AssertNode| -> String {
-            token_form(&assert.condition.sql)
-                .split('\u{1f}')
-                .map(new_name)
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        let assertions = |pipeline: &Pipeline| {
-            pipeline
-                .asserts
-                .iter()
-                .map(assertion)
-                .collect::<BTreeSet<_>>()
-        };
-        if assertions(self.old) != assertions(self.new) {
+        if !has_same_items(&self.old.asserts, &self.new.asserts, |old, new| {
+            let (old, new) = (&old.condition.sql, &new.condition.sql);
+            is_same_assertion(self.engine, old, new, &self.renamed)
+        }) {
             changes.push("the assertions".to_owned());
         }
 

@@ -103,6 +103,15 @@ pub(super) fn take_first<T>(items: &mut Vec<T>, matches: impl FnMut(&T) -> bool)
     items.iter().position(matches).map(|at| items.remove(at))
 }
 
+/// Whether two lists have the same items, in the same order.
+pub(super) fn are_pairwise_same<T>(
+    one: &[T],
+    other: &[T],
+    is_same: impl Fn(&T, &T) -> bool,
+) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(a, b)| is_same(a, b))
+}
+
 /// Whether two lists have the same items, in any order.
 pub(super) fn has_same_items<T>(one: &[T], other: &[T], is_same: impl Fn(&T, &T) -> bool) -> bool {
     let mut unmatched: Vec<&T> = one.iter().collect();

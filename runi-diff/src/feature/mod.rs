@@ -6,7 +6,7 @@
 //! | Module | Compares |
 //! |---|---|
 //! | `scenario` | sources, steps and windows |
-//! | `body` | the guards, actions and promises of a step |
+//! | `body`, `query_change` | the guards, actions and promises of a step |
 //! | `sinks` | targets, formats and row routing |
 //! | `verification`, `golden_mode` | thresholds, assertions, alerts, goldens and examples |
 //! | `privacy` | the sensitive columns that reach each sink |
@@ -24,6 +24,7 @@ mod interface;
 mod matching;
 mod new_columns;
 mod privacy;
+mod query_change;
 mod scenario;
 mod sinks;
 mod sql;

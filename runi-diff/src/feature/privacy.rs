@@ -5,17 +5,17 @@
 //! by the comparison of contracts.
 
 use super::FeatureComparison;
-use super::body::action_source;
+use super::body::has_same_actions;
 use super::sinks::MatchedSinks;
 use crate::contract::compare_masks;
 use crate::text::code_or_unset;
-use runi_lang::ast::{ScenarioDef, Spanned, StepUse};
+use runi_lang::ast::{ScenarioDef, Spanned};
 use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::compatibility::rules::{M001, M002, M003, M004, M005, M006, M007};
 use runi_model::contract::{Contract, Field, Mask, PrivacyRelease};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{MinGroup, Pipeline, RowRoute, SinkNode};
-use runi_model::sql::{Influence, same_tokens};
+use runi_model::sql::Influence;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -365,15 +365,6 @@ fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &Sce
 
 /// Reports steps whose computation changed while they still release the same field.
 fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
-    let body = |step: &StepUse| {
-        step.body
-            .actions
-            .iter()
-            .map(|block| action_source(&block.action))
-            .collect::<Vec<_>>()
-            .join("; ")
-    };
-
     for now in new.steps.iter().filter(|step| !step.releases.is_empty()) {
         let Some(before) = old.steps.iter().find(|step| step.view() == now.view()) else {
             continue;
@@ -381,7 +372,7 @@ fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Sce
         let known = |release: &&Spanned<PrivacyRelease>| {
             before.releases.iter().any(|old| old.value == release.value)
         };
-        if same_tokens(&body(before), &body(now)) {
+        if has_same_actions(cx.engine, &before.body, &now.body) {
             continue;
         }
 

@@ -3,7 +3,7 @@
 
 use super::arguments::{changed_arguments, named_arguments, options};
 use super::body::{self, BodyContext, CHECKS, TitledCondition};
-use super::matching::{source_of, take_first};
+use super::matching::{are_pairwise_same, source_of, take_first};
 use super::sql::{SqlSchemas, ViewSchemas};
 use super::{FeatureComparison, is_same_zone, privacy, sinks, verification};
 use crate::text::code_or_unset;
@@ -16,7 +16,7 @@ use runi_model::compatibility::rules::{
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode, ResourceRequest, RunPriority};
 use runi_model::scalar::Duration;
 use runi_model::schema::Schema;
-use runi_model::sql::token_form;
+use runi_model::sql::{SqlEngine, same_syntax};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
@@ -450,9 +450,9 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
 
     // A removed and an added step with the same body are one renamed step.
     removed.retain(|(at, step)| {
-        let Some((new_at, renamed)) =
-            take_first(&mut added, |(_, other)| differs_only_in_name(step, other))
-        else {
+        let Some((new_at, renamed)) = take_first(&mut added, |(_, other)| {
+            differs_only_in_name(cx.engine, step, other)
+        }) else {
             return true;
         };
         report_rename(cx, step, renamed);
@@ -561,29 +561,22 @@ fn is_changed_version(
             .is_some_and(|(before, after)| before.is_subset(&after) || after.is_subset(&before))
 }
 
-fn differs_only_in_name(old: &StepUse, new: &StepUse) -> bool {
-    let texts = |body: &StepBody| {
-        let when = body.when.iter().map(|guard| token_form(&guard.sql.text));
-        let then = body
-            .then
-            .iter()
-            .map(|promise| token_form(&promise.sql.text));
-        let actions = body
-            .actions
-            .iter()
-            .map(|block| token_form(&body::action_source(&block.action)));
-        (
-            when.collect::<Vec<_>>(),
-            then.collect::<Vec<_>>(),
-            actions.collect::<Vec<_>>(),
-        )
+fn differs_only_in_name(engine: &dyn SqlEngine, old: &StepUse, new: &StepUse) -> bool {
+    let is_same_body = |old: &StepBody, new: &StepBody| {
+        let mut conditions = [(&old.when, &new.when), (&old.then, &new.then)].into_iter();
+        body::has_same_actions(engine, old, new)
+            && conditions.all(|(old, new)| {
+                are_pairwise_same(old, new, |old, new| {
+                    same_syntax(engine, &old.sql.text, &new.sql.text)
+                })
+            })
     };
 
     match (old.body.is_empty(), new.body.is_empty()) {
         (true, true) => {
             old.name.value == new.name.value && use_arguments(old) == use_arguments(new)
         }
-        (false, false) => texts(&old.body) == texts(&new.body),
+        (false, false) => is_same_body(&old.body, &new.body),
         _ => false,
     }
 }

@@ -14,6 +14,7 @@ use runi_model::compatibility::rules::{
 use runi_model::ir::{DataLocation, Pipeline};
 use runi_model::sql::SqlEquivalence;
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 
 /// Sinks of the old and the new version that match, by index.
 pub(super) type MatchedSinks = Vec<(usize, usize)>;
@@ -280,15 +281,24 @@ fn formats(cx: &FeatureComparison<'_>, sinks: [&SinkTag; 2]) -> [String; 2] {
 
 type SinkComparison<'a> = &'a dyn Fn(&SinkTag, &SinkTag) -> bool;
 
-/// Matches sinks by target and name, then by target, then by name.
+/// Matches sinks by target and name, then by target, then by name. A sink that is named after its
+/// target changes both when it moves, so it is matched by its rows.
 fn match_sinks(old: &ScenarioDef, new: &ScenarioDef) -> MatchedSinks {
     let same_target = |a: &SinkTag, b: &SinkTag| target(a) == target(b);
     let same_name = |a: &SinkTag, b: &SinkTag| a.base_name() == b.base_name();
-    let rules: [SinkComparison<'_>; 3] = [
+    let is_named_by_target =
+        |sink: &SinkTag| sink.args.text("name").is_none() && sink.args.text("contract").is_none();
+    let rules: [SinkComparison<'_>; 4] = [
         &|a, b| same_target(a, b) && same_name(a, b),
         &|a, b| same_target(a, b) && target(a).is_some(),
         &|a, b| {
             same_name(a, b) && (a.route == SinkRoute::Invalid) == (b.route == SinkRoute::Invalid)
+        },
+        &|a, b| {
+            is_named_by_target(a)
+                && is_named_by_target(b)
+                && a.after == b.after
+                && discriminant(&a.route) == discriminant(&b.route)
         },
     ];
 

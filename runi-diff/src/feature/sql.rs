@@ -10,7 +10,7 @@ use runi_lang::ast::StepAction;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    SqlBinding, SqlBindings, SqlEngine, SqlEquivalence, common_relation, same_tokens, token_form,
+    SqlBinding, SqlBindings, SqlEngine, SqlEquivalence, common_relation, same_syntax, token_form,
 };
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(super) fn relate(
     new: &str,
     context: &SqlSchemas,
 ) -> SqlEquivalence {
-    if same_tokens(old, new) {
+    if same_syntax(engine, old, new) {
         return SqlEquivalence::Same;
     }
     let relate_with = |schema: &Schema| {
@@ -89,7 +89,7 @@ pub(super) fn relate_queries(
     bindings: &SqlBindings,
     renamed: &BTreeMap<String, String>,
 ) -> SqlEquivalence {
-    if same_tokens(old, new) && !has_renamed_view(old, renamed) {
+    if same_syntax(engine, old, new) && !has_renamed_view(old, renamed) {
         return SqlEquivalence::Same;
     }
 
@@ -193,6 +193,25 @@ pub(super) fn has_renamed_view(sql: &str, renamed: &BTreeMap<String, String>) ->
     renamed
         .iter()
         .any(|(old, new)| has_name(sql, old) || has_name(sql, new))
+}
+
+/// Whether two assertions are the same, apart from the names of renamed views.
+pub(super) fn is_same_assertion(
+    engine: &dyn SqlEngine,
+    old: &str,
+    new: &str,
+    renamed: &BTreeMap<String, String>,
+) -> bool {
+    if !has_renamed_view(old, renamed) {
+        return same_syntax(engine, old, new);
+    }
+
+    let form = token_form(old);
+    let tokens: Vec<&str> = form
+        .split('\u{1f}')
+        .map(|token| renamed.get(token).map_or(token, String::as_str))
+        .collect();
+    same_syntax(engine, &tokens.join(" "), new)
 }
 
 /// How a new list of conditions relates to an old one. Conditions short-circuit, so their order

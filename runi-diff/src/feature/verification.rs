@@ -2,6 +2,7 @@
 
 use super::arguments::{changed_arguments, named_arguments};
 use super::matching::take_first;
+use super::sql::is_same_assertion;
 use super::{FeatureComparison, golden_mode, shorten};
 use runi_lang::ast::{
     ExampleTable, ExamplesBlock, GoldenTag, ScenarioDef, SyntheticTag, TitledSql,
@@ -11,7 +12,6 @@ use runi_model::compatibility::rules::{
 };
 use runi_model::diagnostic::TextRange;
 use runi_model::scalar::Percent;
-use runi_model::sql::token_form;
 use std::collections::BTreeMap;
 
 pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
@@ -126,20 +126,13 @@ fn threshold<T: Copy + PartialEq + std::fmt::Display>(
 }
 
 fn assertions(cx: &mut FeatureComparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
-    // The tokens of an old assertion, with the new names of views.
-    let renamed_form = |sql: &str| {
-        token_form(sql)
-            .split('\u{1f}')
-            .map(|token| cx.new_name(token))
-            .collect::<Vec<_>>()
-            .join("\u{1f}")
-    };
-
     let mut added: Vec<&TitledSql> = new.iter().collect();
     let mut unmatched: Vec<&TitledSql> = old.iter().collect();
     unmatched.retain(|assertion| {
-        let form = renamed_form(&assertion.sql.text);
-        take_first(&mut added, |other| token_form(&other.sql.text) == form).is_none()
+        take_first(&mut added, |other| {
+            is_same_assertion(cx.engine, &assertion.sql.text, &other.sql.text, &cx.renamed)
+        })
+        .is_none()
     });
 
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());

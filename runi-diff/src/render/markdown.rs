@@ -317,19 +317,11 @@ impl PullRequestComment<'_> {
 
     /// Affected scenarios, with one row for each scenario and column.
     fn impact(&self) -> String {
-        let mut rows: Vec<String> = Vec::new();
+        let findings = self.diff.findings();
+        let mut rows: Vec<String> = findings.flat_map(|it| self.impact_rows(it)).collect();
         // Different paths through a scenario can lead from one column to the same sink.
         let mut seen: BTreeSet<String> = BTreeSet::new();
-        for (finding, hit) in self
-            .diff
-            .findings()
-            .flat_map(|finding| finding.impact.iter().map(move |hit| (finding, hit)))
-        {
-            let row = self.affected_location(finding, hit);
-            if seen.insert(row.clone()) {
-                rows.push(row);
-            }
-        }
+        rows.retain(|row| seen.insert(row.clone()));
 
         if rows.is_empty() {
             return String::new();
@@ -345,6 +337,30 @@ impl PullRequestComment<'_> {
             ),
             &body,
         )
+    }
+
+    /// The table rows of one finding. The scenarios that only get other rows share one.
+    fn impact_rows(&self, finding: &DiffFinding) -> Vec<String> {
+        let is_about_rows =
+            |hit: &&ImpactHit| hit.column.is_empty() && hit.sink.is_none() && hit.package.is_none();
+        let location = |hit: &ImpactHit| self.affected_location(finding, hit);
+
+        let hits = finding.impact.iter();
+        let scenarios: BTreeSet<&str> = (hits.clone().filter(is_about_rows))
+            .map(|hit| hit.scenario.as_str())
+            .collect();
+        if scenarios.len() < 2 {
+            return hits.map(location).collect();
+        }
+
+        let shared = format!(
+            "| {} {} | {} | rows | – |\n",
+            code(finding.change.rule.id),
+            code(&subject(finding)),
+            code_list(scenarios),
+        );
+        let others = hits.filter(|hit| !is_about_rows(hit));
+        others.map(location).chain([shared]).collect()
     }
 
     fn affected_location(&self, finding: &DiffFinding, hit: &ImpactHit) -> String {
@@ -459,9 +475,13 @@ impl PullRequestComment<'_> {
                 );
             }
         }
-        for dataset in data.uncompared.iter().take(MAX_ROWS) {
-            let (name, reason) = (code(&dataset.name), text(&dataset.reason));
-            let _ = writeln!(out, "\n- {name} could not be compared: {reason}");
+        for (dataset, names) in data.uncompared_by_cause().into_iter().take(MAX_ROWS) {
+            let (names, reason) = (code_list(names), text(&dataset.reason));
+            let _ = if dataset.is_regression {
+                writeln!(out, "\n- ❌ {names}: {reason}")
+            } else {
+                writeln!(out, "\n- {names} could not be compared: {reason}")
+            };
         }
         out
     }
@@ -470,7 +490,9 @@ impl PullRequestComment<'_> {
     fn data_details(&self) -> String {
         let mut body = String::new();
         let datasets = self.diff.data.iter().flat_map(|data| &data.datasets);
-        let datasets = datasets.filter(|it| it.table.differs() || !it.notes.is_empty());
+        let datasets = datasets.filter(|it| {
+            it.table.differs() || it.table.approximate_rows > 0 || !it.notes.is_empty()
+        });
 
         for dataset in datasets.take(MAX_ROWS) {
             let _ = writeln!(body, "- {}", code(&dataset.name));
@@ -651,6 +673,14 @@ fn help_list(findings: &[&DiffFinding]) -> String {
         );
     }
     out
+}
+
+/// Names as code, with commas between them. A long list ends with the number of the others.
+fn code_list<'n>(names: impl IntoIterator<Item = &'n str>) -> String {
+    let mut names: Vec<String> = names.into_iter().map(code).collect();
+    let hidden = names.split_off(names.len().min(MAX_ROWS)).len();
+    names.extend((hidden > 0).then(|| format!("and {hidden} more")));
+    names.join(", ")
 }
 
 fn contract(hit: &ImpactHit) -> String {

@@ -149,7 +149,7 @@ pub struct DiffHeadline {
 #[must_use]
 pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     let counts = DecisionCounts::new(diff);
-    let mut parts = Vec::new();
+    let mut parts = Vec::from_iter(diff.data.as_ref().and_then(regressions));
     if counts.errors > 0 {
         parts.push(format!(
             "errors in {}",
@@ -159,7 +159,7 @@ pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     if counts.denied > 0 {
         parts.push(format!("{} denied", plural(counts.denied as u64, "change")));
     }
-    parts.extend(diff.data.as_ref().and_then(data_problem));
+    parts.extend(diff.data.iter().flat_map(other_data_problems));
     if counts.uncompared > 0 {
         parts.push(format!(
             "{} could not be compared",
@@ -190,8 +190,27 @@ pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
 /// has compared all datasets, and none exceeds a threshold.
 #[must_use]
 pub fn data_problem(data: &DataDiff) -> Option<String> {
+    let mut parts = Vec::from_iter(regressions(data));
+    parts.extend(other_data_problems(data));
+    (!parts.is_empty()).then(|| parts.join(", and "))
+}
+
+/// Such as `the new version fails to build 2 datasets`.
+fn regressions(data: &DataDiff) -> Option<String> {
+    let count = data.uncompared.iter().filter(|it| it.is_regression).count() as u64;
+    (count > 0).then(|| {
+        format!(
+            "the new version fails to build {}",
+            plural(count, "dataset")
+        )
+    })
+}
+
+/// One phrase for the datasets that exceed the threshold, and one for those with an unknown result.
+fn other_data_problems(data: &DataDiff) -> Vec<String> {
     let exceeding = data.datasets.iter().filter(|it| data.exceeds_threshold(it));
-    let (exceeding, uncompared) = (exceeding.count() as u64, data.uncompared.len() as u64);
+    let uncompared = data.uncompared.iter().filter(|it| !it.is_regression);
+    let (exceeding, uncompared) = (exceeding.count() as u64, uncompared.count() as u64);
 
     let mut parts = Vec::new();
     if let Some(threshold) = data.threshold.filter(|_| exceeding > 0) {
@@ -206,7 +225,7 @@ pub fn data_problem(data: &DataDiff) -> Option<String> {
             plural(uncompared, "dataset")
         ));
     }
-    (!parts.is_empty()).then(|| parts.join(", and "))
+    parts
 }
 
 /// The lines that describe the limits of a comparison, its columns and its key. Names are in backticks.
@@ -215,6 +234,11 @@ pub fn dataset_details(DatasetDiff { notes, table, .. }: &DatasetDiff) -> Vec<St
     const MAX_COLUMNS: usize = 12;
 
     let mut lines = notes.clone();
+    if table.approximate_rows > 0 {
+        let rows = plural(table.approximate_rows, "row");
+        lines.push(format!("floats differ within tolerance in {rows}"));
+    }
+
     let mut add = |title: &str, mut items: Vec<String>| {
         let hidden = items.split_off(items.len().min(MAX_COLUMNS)).len();
         items.extend((hidden > 0).then(|| format!("and {hidden} more")));

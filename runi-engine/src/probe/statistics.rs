@@ -171,15 +171,7 @@ impl ParquetFooters {
 
 /// The policy for nulls in this column. `None` if it is optional.
 fn required(contract: &Contract, column: &str) -> Option<OnFail> {
-    let keyed = contract
-        .keys
-        .iter()
-        .find(|key| key.primary && key.columns.iter().any(|part| part == column));
-    let own = contract
-        .field(column)
-        .and_then(|field| field.rules.required)
-        .or_else(|| keyed.map(|key| key.on_fail));
-    own.map(|own| own.unwrap_or(contract.on_fail))
+    contract.null_policy(contract.field(column)?)
 }
 
 /// Whether all values of the column are in the range of the field. `None` if this is unknown.

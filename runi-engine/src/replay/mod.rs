@@ -43,6 +43,9 @@ pub struct QuarantineReplay<'a> {
     privacy: SourcePrivacy,
     /// The records that have not reached the outputs, by run, file and row.
     pub pending: Vec<PendingRecord>,
+    /// How many other rows were quarantined after a `select`. They cannot be replayed, because they
+    /// are no records of a source.
+    pub computed_rows: usize,
     _lock: File,
 }
 
@@ -89,10 +92,12 @@ impl<'a> QuarantineReplay<'a> {
 
         let log = RunLog::at(&options.root).records()?;
         let privacy = SourcePrivacy::new(pipeline);
+        let rows = pending::pending_rows(pipeline, &log, options)?;
         Ok(Self {
             pipeline,
             options,
-            pending: pending::pending_records(pipeline, &log, options)?,
+            pending: rows.records,
+            computed_rows: rows.computed,
             log,
             privacy,
             _lock: lock,

@@ -19,7 +19,7 @@ use runi_model::ir::{DataLocation, Pipeline, RowEncoding, RowRoute};
 use runi_model::record::{ReplayedRecord, RunRecord, RunStatus};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// A quarantined record, with the reasons of its last attempt.
 #[derive(Debug, Clone, Serialize)]
@@ -41,6 +41,25 @@ pub struct PendingRecord {
     pub(super) rules: Vec<String>,
 }
 
+/// A row of a scenario's quarantine.
+enum QuarantineEntry {
+    /// It has no ID yet.
+    Record(Box<PendingRecord>),
+    /// A `select` has computed it, so it is no record of a source.
+    Computed { run_id: String, row: ComputedRow },
+}
+
+/// The stage that has quarantined a computed row, and its values.
+type ComputedRow = (String, String);
+
+/// The quarantined rows that have not reached the outputs.
+pub(super) struct PendingRows {
+    /// By run, file and row.
+    pub(super) records: Vec<PendingRecord>,
+    /// See [`QuarantineReplay::computed_rows`](super::QuarantineReplay::computed_rows).
+    pub(super) computed: usize,
+}
+
 fn as_object<S: Serializer>(record: &JsonRecord, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(record.iter().map(|(name, text)| (name, text)))
 }
@@ -53,17 +72,51 @@ pub(super) fn has_committed(run: &RunRecord) -> bool {
     run.status == RunStatus::Succeeded || is_late && !run.has_failed_checks()
 }
 
-/// Lists the pending records by run, file and row. `log` holds all runs of the workspace.
-pub(super) fn pending_records(
+/// Whether the quarantined rows of `run` are pending rows of `pipeline`.
+fn is_committed_run_of(pipeline: &Pipeline, run: &RunRecord) -> bool {
+    run.slug == pipeline.slug && run.environment == pipeline.environment && has_committed(run)
+}
+
+/// Reads the quarantine of a scenario. `log` holds all runs of the workspace.
+pub(super) fn pending_rows(
     pipeline: &Pipeline,
     log: &[RunRecord],
     options: &RunOptions,
-) -> Result<Vec<PendingRecord>, EngineError> {
+) -> Result<PendingRows, EngineError> {
+    let ignored = log.iter().filter(|run| !is_committed_run_of(pipeline, run));
+    let ignored: HashSet<&str> = ignored.map(|run| run.run_id.as_str()).collect();
+
+    let mut records = Vec::new();
+    let mut computed: HashMap<ComputedRow, HashMap<String, usize>> = HashMap::new();
+    for entry in entries(pipeline, options)? {
+        match entry {
+            QuarantineEntry::Record(record) if !ignored.contains(record.run_id.as_str()) => {
+                records.push(*record);
+            }
+            QuarantineEntry::Computed { run_id, row } if !ignored.contains(run_id.as_str()) => {
+                *computed.entry(row).or_default().entry(run_id).or_default() += 1;
+            }
+            QuarantineEntry::Record(_) | QuarantineEntry::Computed { .. } => {}
+        }
+    }
+
+    // Each rerun quarantines the same rows again.
+    let most_in_one_run = computed.values().filter_map(|runs| runs.values().max());
+    Ok(PendingRows {
+        records: pending_records(pipeline, log, records),
+        computed: most_in_one_run.sum(),
+    })
+}
+
+/// Gives the `quarantined` records their IDs, and keeps those that no replay has delivered.
+fn pending_records(
+    pipeline: &Pipeline,
+    log: &[RunRecord],
+    quarantined: Vec<PendingRecord>,
+) -> Vec<PendingRecord> {
     let runs: HashMap<&str, &RunRecord> =
         log.iter().map(|run| (run.run_id.as_str(), run)).collect();
-    let counts = |run: &RunRecord| {
-        run.slug == pipeline.slug && run.environment == pipeline.environment && has_committed(run)
-    };
+    let counts = |run: &RunRecord| is_committed_run_of(pipeline, run);
     let replays = log.iter().filter(|run| counts(run));
     let last_replay: HashMap<&str, &str> = replays
         .flat_map(|run| {
@@ -79,12 +132,8 @@ pub(super) fn pending_records(
         .map(|run| run.run_id.as_str());
 
     let mut found: BTreeMap<String, PendingRecord> = BTreeMap::new();
-    for mut entry in entries(pipeline, options)? {
+    for mut entry in quarantined {
         let run = runs.get(entry.run_id.as_str());
-        if run.is_some_and(|run| !counts(run)) {
-            continue;
-        }
-
         let quarantined_by = entry.run_id.clone();
         match run.filter(|run| !run.replayed.is_empty()) {
             Some(replay) => {
@@ -153,7 +202,7 @@ pub(super) fn pending_records(
 
     let mut all: Vec<PendingRecord> = found.into_values().collect();
     all.sort_by(|a, b| (&a.run_id, &a.file, a.row).cmp(&(&b.run_id, &b.file, b.row)));
-    Ok(all)
+    all
 }
 
 /// The digest that the file of a record had in a run. There can be several, because the log hides
@@ -166,8 +215,8 @@ pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &PendingRecord) -> V
         .collect()
 }
 
-/// All rows that the scenario has quarantined, without their IDs.
-fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<PendingRecord>, EngineError> {
+/// All rows that the scenario has quarantined.
+fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<QuarantineEntry>, EngineError> {
     let declared = pipeline
         .sinks
         .iter()
@@ -232,13 +281,12 @@ fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRec
     cells
 }
 
-/// Parses a quarantine row. Returns `None` if it belongs to another scenario, or was computed by a
-/// `select`.
+/// Parses a quarantine row. Returns `None` if it belongs to another scenario.
 fn entry(
     batch: &RecordBatch,
     row: usize,
     pipeline: &Pipeline,
-) -> Result<Option<PendingRecord>, EngineError> {
+) -> Result<Option<QuarantineEntry>, EngineError> {
     let text = |name: &str| {
         batch
             .column_by_name(name)
@@ -257,32 +305,32 @@ fn entry(
         Ok::<Vec<String>, EngineError>(list.unwrap_or_default())
     };
 
+    if text("scenario")?.as_deref() != Some(pipeline.scenario.as_str()) {
+        return Ok(None);
+    }
+
+    let run_id = text("run_id")?.unwrap_or_default();
+    let stage = text("stage")?.unwrap_or_default();
+    let record = text("record")?.unwrap_or_default();
     let (Some(source), Some(file), Some(Ok(number))) = (
         text("source")?,
         text("file")?,
         text("row")?.map(|row| row.parse()),
     ) else {
-        return Ok(None);
+        let row = (stage, record);
+        return Ok(Some(QuarantineEntry::Computed { run_id, row }));
     };
-    if text("scenario")?.as_deref() != Some(pipeline.scenario.as_str()) {
-        return Ok(None);
-    }
 
-    let record = cells(
-        &text("record")?.unwrap_or_default(),
-        pipeline,
-        &source,
-        &file,
-    );
-    Ok(Some(PendingRecord {
+    let record = cells(&record, pipeline, &source, &file);
+    Ok(Some(QuarantineEntry::Record(Box::new(PendingRecord {
         id: String::new(),
         source,
         file,
         row: number,
-        stage: text("stage")?.unwrap_or_default(),
+        stage,
         errors: string_list("errors")?,
         record,
-        run_id: text("run_id")?.unwrap_or_default(),
+        run_id,
         rules: string_list("rules")?,
-    }))
+    }))))
 }

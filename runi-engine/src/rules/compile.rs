@@ -196,14 +196,7 @@ impl ContractRules {
             rules.conversion,
             ColumnCheck::Type,
         );
-        let primary_key = contract
-            .keys
-            .iter()
-            .find(|key| key.primary && key.columns.contains(name));
-        if let Some(on_fail) = rules
-            .required
-            .or_else(|| primary_key.map(|key| key.on_fail))
-        {
+        if let Some(on_fail) = contract.required_rule(field) {
             let title = format!("{name} is not null");
             add("required", title, on_fail, ColumnCheck::Required);
         }

@@ -76,8 +76,8 @@ const INVALID: u64 = 1 << 63;
 
 /// Collects the keys of a source from several threads.
 ///
-/// An entry ends with the position of its row. Before that comes the file if the key is checked per
-/// file, or the rank if it has an ordering column.
+/// An entry ends with the position of its row. Before that come the file if the key is checked per
+/// file, and the rank if it has an ordering column.
 pub struct KeyCollector {
     columns: Arc<KeyColumns>,
     partitions: KeyPartitions,
@@ -117,8 +117,10 @@ impl AddAssign for DuplicateCounts {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KeyRow {
     identity: u128,
-    /// Its file or its rank, if it has one.
-    qualifier: u64,
+    /// Zero unless the key is checked per file.
+    file: u64,
+    /// Zero unless the key has an ordering column.
+    rank: u64,
     position: u64,
     is_valid: bool,
 }
@@ -178,7 +180,7 @@ impl KeyCollector {
 
     /// Only rejects the duplicates within one file. `budget` is in bytes.
     pub(crate) fn check_per_file(&mut self, dir: &Path, budget: usize) {
-        self.partitions = KeyPartitions::new(2, budget, dir);
+        self.partitions = KeyPartitions::new(2 + usize::from(self.order.is_some()), budget, dir);
         self.is_per_file = true;
     }
 
@@ -237,7 +239,8 @@ impl KeyCollector {
             let position = (first_row + row as u64) | if is_invalid { INVALID } else { 0 };
 
             match ranks.as_ref().and_then(|ranks| ranks.get(row)) {
-                _ if self.is_per_file => entries.push(identity, &[file, position]),
+                Some(rank) if self.is_per_file => entries.push(identity, &[file, *rank, position]),
+                None if self.is_per_file => entries.push(identity, &[file, position]),
                 Some(rank) => entries.push(identity, &[*rank, position]),
                 None => entries.push(identity, &[position]),
             }
@@ -281,9 +284,10 @@ impl KeyCollector {
 
     fn search(&self, entries: &PartitionEntries) -> DuplicateKeys {
         let mut found = DuplicateKeys::default();
-        for rows in repeated_rows(entries).chunk_by(|one, other| one.identity == other.identity) {
+        let repeated = repeated_rows(entries, self.is_per_file);
+        for rows in repeated.chunk_by(|one, other| one.identity == other.identity) {
             if self.is_per_file {
-                found.add_versions(rows);
+                found.add_versions(rows, self.policy);
             } else {
                 found.add_duplicates(rows, self.policy);
             }
@@ -293,7 +297,7 @@ impl KeyCollector {
 }
 
 /// The sorted entries whose identity occurs more than once.
-fn repeated_rows(entries: &PartitionEntries) -> Vec<KeyRow> {
+fn repeated_rows(entries: &PartitionEntries, is_per_file: bool) -> Vec<KeyRow> {
     // Sorting is faster than a hash map, and immune to hash flooding.
     let mut sorted: Vec<u128> = entries.iter().map(|(identity, _)| identity).collect();
     sorted.sort_unstable();
@@ -304,10 +308,12 @@ fn repeated_rows(entries: &PartitionEntries) -> Vec<KeyRow> {
     }
 
     let row = |(identity, payload): (u128, &[u64])| {
-        let (position, qualifier) = payload.split_last()?;
+        let (position, qualifiers) = payload.split_last()?;
+        let (file, rank) = qualifiers.split_at_checked(usize::from(is_per_file))?;
         repeated.contains(&identity).then(|| KeyRow {
             identity,
-            qualifier: qualifier.first().copied().unwrap_or(0),
+            file: file.first().copied().unwrap_or(0),
+            rank: rank.first().copied().unwrap_or(0),
             position: position & !INVALID,
             is_valid: position & INVALID == 0,
         })
@@ -347,17 +353,27 @@ impl DuplicateKeys {
         self.rejected.extend(positions_except(rows, kept));
     }
 
-    /// Adds the sorted `rows` of a key that only has to be unique within each file.
-    fn add_versions(&mut self, rows: &[KeyRow]) {
-        let (mut files, mut survivor) = (0, None);
-        for in_file in rows.chunk_by(|one, other| one.qualifier == other.qualifier) {
+    /// Adds the sorted `rows` of a key that only has to be unique within each file. `policy` is
+    /// `reject_all` or `keep_last`.
+    fn add_versions(&mut self, rows: &[KeyRow], policy: Policy) {
+        let (mut files, mut newest) = (0, None);
+        for in_file in rows.chunk_by(|one, other| one.file == other.file) {
             files += 1;
-            match in_file {
-                [row] => survivor = survivor.max(row.is_valid.then_some(row.position)),
-                _ => self.rejected.extend(positions_except(in_file, None)),
+            if policy == Policy::RejectAll && in_file.len() > 1 {
+                self.rejected.extend(positions_except(in_file, None));
+                continue;
             }
+
+            let mut valid = in_file.iter().filter(|row| row.is_valid);
+            let kept = valid.next_back();
+            if valid.next().is_some() {
+                let kept = kept.map(|row| row.position);
+                self.rejected.extend(positions_except(in_file, kept));
+            }
+            newest = newest.max(kept.map(|row| (row.rank, row.position)));
         }
 
+        let survivor = newest.map(|(_, position)| position);
         self.counts.keys += 1;
         self.counts.keys_in_several_files += usize::from(files > 1);
         self.superseded.extend(positions_except(rows, survivor));

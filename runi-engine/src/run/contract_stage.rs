@@ -252,13 +252,13 @@ impl ContractStage {
         let policy = match policy {
             AcrossFiles::Supersede if is_final => AcrossFiles::Supersede,
             // The user has chosen what happens to duplicates.
-            _ if declared.on_fail.is_some() => return,
+            _ if declared.has_explicit_policy() => return,
             AcrossFiles::Supersede => AcrossFiles::Fail,
             other => other,
         };
 
         let budget = (keys::BUDGET / self.keys.len().max(1)).max(1 << 20);
-        if declared.duplicates == DuplicatePolicy::RejectAll
+        if declared.duplicates != DuplicatePolicy::KeepFirst
             && let Some(key) = self.keys.iter_mut().find(|key| key.is_primary)
             && self.invalidating.contains(key.bit)
         {

@@ -6,7 +6,7 @@ use super::context::RunContext;
 use super::distributed::{DistributedRun, SinkSlot};
 use super::execution::Execution;
 use super::identity::{ad_hoc_batch, batch, input_path, unknown_batch};
-use super::meter::Counter;
+use super::meter::{Counter, StageMeter};
 use super::quarantine_writer::QuarantineWriter;
 use super::redact;
 use super::row_times;
@@ -31,7 +31,7 @@ use runi_model::record::{
     VerdictRecord,
 };
 use runi_sql::DataFusionSinkQueries;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -221,6 +221,7 @@ pub(crate) fn finish(
         batch.checkpoint = Some(start.change(pipeline, context, record, identity, has_rows)?);
     }
     batch.lacks_valid_rows = !has_rows || lacks_valid_rows(pipeline, &staged);
+    batch.all_quarantined = all_quarantined(pipeline, execution);
     batch.input_versions = context.input_versions;
     batch.validations = validation::sign(pipeline, &staged, context);
     record.batch.clone_from(&batch.identity);
@@ -279,6 +280,44 @@ fn lacks_valid_rows(pipeline: &Pipeline, staged: &[(String, BoxedStagedOutput)])
             .iter()
             .filter(|(name, _)| !has_append || appends(name))
             .all(|(_, output)| output.summary().rows == 0)
+}
+
+/// See [`BatchIdentity::all_quarantined`]. Empty for a run that is not recorded, such as a test.
+fn all_quarantined(pipeline: &Pipeline, execution: &Execution) -> BTreeSet<String> {
+    let mut sinks = BTreeSet::new();
+    if !execution.context.recorded {
+        return sinks;
+    }
+
+    let mut views: BTreeSet<NodeId> = BTreeSet::new();
+    for node in &pipeline.nodes {
+        let mut trees = execution.trees.iter();
+        let Some(stage) = trees.find_map(|tree| tree.stages.get(&node.id)) else {
+            continue;
+        };
+
+        let is_input_affected = match &node.kind {
+            NodeKind::Source(_) => false,
+            NodeKind::Rows(rows) => views.contains(&rows.input),
+            NodeKind::Query(query) => query.views.iter().any(|(_, view)| views.contains(view)),
+        };
+        if is_input_affected || stage.view_meters().any(|it| it.has_quarantined_all()) {
+            views.insert(node.id);
+        }
+
+        let checks = stage.checks.as_ref().map(|checks| &*checks.meter);
+        let is_affected =
+            views.contains(&node.id) || checks.is_some_and(StageMeter::has_quarantined_all);
+        let names = stage
+            .sinks
+            .iter()
+            .filter(|sink| is_affected || sink.meter.has_quarantined_all())
+            .filter_map(|sink| pipeline.sinks.get(execution.data_sinks.get(sink.slot)?.0))
+            .filter(|sink| !sink.allow_empty)
+            .map(|sink| sink.name.clone());
+        sinks.extend(names);
+    }
+    sinks
 }
 
 /// Drops the empty quarantines of a failed run, which would only overwrite those of an earlier run.

@@ -3,13 +3,13 @@
 //! Separate runs would each see the key once, so one run over all files must not reject its rows.
 //! It either keeps the row of the last file, as the upserts of these runs would, or fails.
 
-use runi_model::contract::UniqueKey;
-use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode};
+use runi_model::contract::{DuplicatePolicy, UniqueKey};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, WriteMode};
 use std::sync::{Arc, OnceLock};
 
 /// What a contract does with a key that several files have.
 pub(crate) enum AcrossFiles {
-    /// The last valid row replaces the others.
+    /// The last valid row, by the key's `order=` if it has one, replaces the others.
     Supersede,
     Fail,
     /// The rows have lost their origin, so any duplicate fails a run that has read several files.
@@ -74,7 +74,9 @@ impl AcrossFiles {
 
 /// Whether each row of `sink` replaces the stored one with its key, and nothing else does.
 pub(super) fn is_plain_upsert(sink: &SinkNode) -> bool {
-    last_row_wins(sink) && sink.retractions.is_empty()
+    let binding = sink.contract.as_ref();
+    let key = binding.and_then(|binding| binding.contract.primary_key());
+    key.is_some_and(|key| last_row_wins(sink, key)) && sink.retractions.is_empty()
 }
 
 /// Whether all data sinks upsert by `key`, which belongs to the source with this name.
@@ -89,11 +91,14 @@ pub(super) fn is_upserted_by(pipeline: &Pipeline, source: &str, key: &UniqueKey)
     };
 
     !pipeline.reads_previous()
-        && data_sinks(pipeline).all(|sink| last_row_wins(sink) && has_key(sink))
+        && data_sinks(pipeline).all(|sink| last_row_wins(sink, key) && has_key(sink))
 }
 
-fn last_row_wins(sink: &SinkNode) -> bool {
-    sink.mode.is_unordered_replace() && sink.has_unique_key()
+/// Whether `sink` keeps only the last row of `key`. If it has `order=`, the key must choose that row.
+fn last_row_wins(sink: &SinkNode, key: &UniqueKey) -> bool {
+    let is_chosen = key.duplicates == DuplicatePolicy::KeepLast
+        && matches!(sink.mode, WriteMode::Replace { .. });
+    (is_chosen || sink.mode.is_unordered_replace()) && sink.has_unique_key()
 }
 
 fn data_sinks(pipeline: &Pipeline) -> impl Iterator<Item = &SinkNode> {

@@ -159,6 +159,11 @@ impl StageMeter {
         self.get(Counter::Quarantined) + self.get(Counter::Repeated)
     }
 
+    /// Whether the stage has quarantined rows, and passed none.
+    pub(super) fn has_quarantined_all(&self) -> bool {
+        self.get(Counter::Quarantined) > 0 && self.get(Counter::Passed) + self.pruned_output() == 0
+    }
+
     /// Runs `work` and adds its time to the stage.
     pub(crate) fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
         let start = Instant::now();

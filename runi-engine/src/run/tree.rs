@@ -256,10 +256,7 @@ impl NodeStage {
 
     /// The meter of each part, in the order of the rows. Some parts share a meter.
     pub(crate) fn meters(&self) -> Vec<&Arc<StageMeter>> {
-        let mut all = vec![&self.meter];
-        all.extend(self.step.iter().map(|step| &step.meter));
-        all.extend(self.contract.iter().map(|contract| &contract.stage.meter));
-        all.extend(self.new_rows.iter().map(|filter| &filter.meter));
+        let mut all: Vec<_> = self.view_meters().collect();
         all.extend(self.checks.iter().map(|checks| &checks.meter));
         all.extend(self.sinks.iter().map(|sink| &sink.meter));
         let mut meters: Vec<&Arc<StageMeter>> = Vec::new();
@@ -269,6 +266,14 @@ impl NodeStage {
             }
         }
         meters
+    }
+
+    /// The meters of the stages that produce the node's view. Several may be the same.
+    pub(super) fn view_meters(&self) -> impl Iterator<Item = &Arc<StageMeter>> {
+        std::iter::once(&self.meter)
+            .chain(self.step.iter().map(|step| &step.meter))
+            .chain(self.contract.iter().map(|contract| &contract.stage.meter))
+            .chain(self.new_rows.iter().map(|filter| &filter.meter))
     }
 }
 

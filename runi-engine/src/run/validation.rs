@@ -310,9 +310,7 @@ fn field_conditions(
     let bounds = |range: &ValueRange| format!("{:?}", (&range.min, &range.max, range.exclusive));
 
     let mut conditions = Vec::new();
-    let mut keys = contract.keys.iter();
-    let key = keys.find(|key| key.primary && key.columns.contains(&field.name));
-    if let Some(on_fail) = rules.required.or(key.map(|key| key.on_fail)) {
+    if let Some(on_fail) = contract.required_rule(field) {
         conditions.push((REQUIRED, String::new(), on_fail));
     }
     if matches!(field.ty, DataType::Enum(_)) {

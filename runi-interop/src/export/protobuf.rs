@@ -110,6 +110,7 @@ fn report_implied_rules(
             .default
             .take_if(|_| field.default.is_none() && field.is_required())
         {
+            imported.rules.required = field.rules.required;
             let message =
                 format!("Protobuf cannot require a value; a missing one is read as `{default}`");
             losses.push(ConversionLoss::new(
@@ -190,8 +191,9 @@ impl MessageBody {
 
     fn add_field(&mut self, field: &Field, column: &str, number: usize) {
         let (ty, label) = self.field_type(&field.ty, column);
+        let defaults_to_zero = matches!(field.default.as_deref(), Some("0" | "''" | "false"));
         let label = match label {
-            FieldCardinality::Optional if !field.is_required() => "optional ",
+            FieldCardinality::Optional if !field.is_required() && !defaults_to_zero => "optional ",
             FieldCardinality::Repeated => "repeated ",
             _ => "",
         };

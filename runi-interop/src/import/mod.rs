@@ -8,6 +8,7 @@ pub mod directory;
 #[cfg_attr(not(feature = "import-go"), path = "go_disabled.rs")]
 mod go;
 pub mod json_schema;
+mod nested;
 pub mod odcs;
 pub(crate) mod protobuf;
 mod rust;
@@ -17,13 +18,13 @@ pub(crate) mod sql;
 use crate::check::remove_invalid_parts;
 use crate::names::contract_name;
 use crate::{ImportError, ImportedContracts};
-use runi_model::contract::{DuplicatePolicy, UniqueKey};
+use runi_model::contract::{DuplicatePolicy, Field, NestedField, PathSegment, UniqueKey};
 use runi_model::diagnostics::nearest;
 use runi_model::ir::TableName;
 use runi_model::types::DataType;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The maximum size of a source, in bytes.
 const MAX_BYTES: usize = 64 << 20;
@@ -219,6 +220,8 @@ pub struct ImportOptions {
     pub sheet: Option<String>,
     /// The number of rows to read from a sample; by default all of them.
     pub rows: Option<u64>,
+    /// More files of a sample, in the format of the first. Their columns are matched by name.
+    pub other_files: Vec<PathBuf>,
     /// Whether a contract inferred from a sample may contain data values, in enums and ranges.
     pub values: bool,
     /// Columns whose values must never appear in a contract inferred from a sample.
@@ -234,6 +237,8 @@ struct FieldType {
     nullable: bool,
     /// The `@format` that the type implies.
     format: Option<&'static str>,
+    /// The rules of the values inside it.
+    nested: Vec<NestedField>,
 }
 
 impl FieldType {
@@ -242,15 +247,31 @@ impl FieldType {
             ty,
             nullable: false,
             format: None,
+            nested: Vec::new(),
         }
     }
 
     fn nullable(ty: DataType) -> Self {
         Self {
-            ty,
             nullable: true,
-            format: None,
+            ..Self::required(ty)
         }
+    }
+
+    /// A field with the rules that the type implies.
+    fn into_field(self, name: &str) -> Field {
+        let mut field = Field::new(name, self.ty);
+        field.rules.required = (!self.nullable).then_some(None);
+        field.rules.format = self.format.map(|format| (format.to_owned(), None));
+        field.rules.nested = self.nested;
+        field
+    }
+
+    /// Makes this the type at `segment` of another one, and adds its rules to those in `outer`.
+    fn nest(self, segment: &PathSegment, outer: &mut Vec<NestedField>) -> DataType {
+        let mut field = self.into_field("");
+        outer.extend(nested::below(segment, nested::take_nested_tags(&mut field)));
+        field.ty
     }
 }
 

@@ -160,6 +160,9 @@ pub enum StateConflict {
     #[error("this run would leave it empty by deleting {}", plural(*rows, "row"))]
     WouldEmpty { rows: u64 },
 
+    #[error("this run would leave it empty, because all of its new rows were quarantined")]
+    AllQuarantined,
+
     #[error("this run would delete rows that another interval or scenario has loaded")]
     IntervalsOverlap,
 
@@ -287,6 +290,7 @@ impl StateConflict {
                 CHANGE_TOO_LATE.id
             }
             Self::WouldEmpty { .. }
+            | Self::AllQuarantined
             | Self::IntervalsOverlap
             | Self::WouldShrink { .. }
             | Self::WouldEmptyInterval { .. }
@@ -419,6 +423,10 @@ impl StateConflict {
             }
             Self::WouldEmpty { .. } => {
                 "check the sources, or add `allow_empty=true` to the sink".to_owned()
+            }
+            Self::AllQuarantined => {
+                "correct the input or the contract, or add `allow_empty=true` to the sink"
+                    .to_owned()
             }
             Self::IntervalsOverlap => "replace by a column that differs between intervals, or \
                  add `allow_overlap=true` to the sink"

@@ -47,6 +47,7 @@ impl TargetChanges {
         &self,
         spec: &DatasetSpec,
         has_same_code: bool,
+        is_all_quarantined: bool,
     ) -> Result<(), StateConflict> {
         if let Some(table) = &self.cascades_to {
             return Err(StateConflict::Cascade {
@@ -55,6 +56,11 @@ impl TargetChanges {
         }
         if spec.resolution == Resolution::FullRefresh {
             return Ok(());
+        }
+
+        // This also protects a single file and a table with retractions, which may otherwise be emptied.
+        if self.is_emptied && is_all_quarantined {
+            return Err(StateConflict::AllQuarantined);
         }
 
         // The source has named each key that is retracted. But after an edit, a wrong filter may have

@@ -219,6 +219,7 @@ impl StoredDataset {
             changes_batching: !batch.reads_itself
                 && changes_batching(&writer, spec, batch.checkpoint.is_some()),
             is_forced: batch.is_forced,
+            is_all_quarantined: batch.all_quarantined.contains(sink),
             is_redo: comparison.is_redo(action),
             reads_itself: batch.reads_itself,
             known_series: self.known_series(spec, &writer, action),

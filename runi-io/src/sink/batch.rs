@@ -5,7 +5,7 @@ use crate::dataset::{
     TombstoneChange, UnorderedRows, ValidationRecord, ValueRanges,
 };
 use runi_model::record::BatchRecord;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The ID for a table without a checkpoint.
 pub const NO_CHECKPOINT: i64 = 0;
@@ -28,6 +28,9 @@ pub struct BatchIdentity {
     /// Whether the sinks of valid rows get none, because the batch has none or the run has failed.
     /// If some of these sinks append, only those count.
     pub lacks_valid_rows: bool,
+    /// The names of the sinks that the batch must not leave empty, because a stage before them has
+    /// quarantined its rows and passed none.
+    pub all_quarantined: BTreeSet<String>,
     /// The digests of the batch. `None` if a source does not report what it has read.
     pub identity: Option<BatchRecord>,
     /// Identifies the bytes of the inputs, without their paths or any variable. `None` if unknown.

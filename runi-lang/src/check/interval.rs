@@ -151,7 +151,7 @@ pub(crate) fn check_zones<'c>(
         return;
     }
 
-    let text = token_form(&sql.text);
+    let text = token_form(&sql.text).to_ascii_lowercase();
     let tokens: Vec<&str> = text.split('\u{1f}').collect();
     let mut zoned = columns.filter_map(|column| match &column.ty {
         DataType::Timestamp {

@@ -18,19 +18,10 @@ use std::collections::BTreeSet;
 /// Whether the field has a value in every *valid* row.
 #[must_use]
 pub fn is_never_null(contract: &Contract, name: &str) -> bool {
-    let required = contract
+    contract
         .field(name)
-        .and_then(|field| field.rules.required)
-        .map(|own| own.unwrap_or(contract.on_fail));
-    let key = contract
-        .keys
-        .iter()
-        .filter(|key| key.primary && key.columns.iter().any(|column| column == name));
-    let keyed = key.map(|key| key.on_fail.unwrap_or(contract.on_fail));
-    required
-        .into_iter()
-        .chain(keyed)
-        .any(|on_fail| on_fail != OnFail::Warn)
+        .and_then(|field| contract.null_policy(field))
+        .is_some_and(|on_fail| on_fail != OnFail::Warn)
 }
 
 /// The columns of a source's valid rows. `view` is the name of the source.

@@ -25,6 +25,8 @@ pub struct RunnableScenarios {
     pub pipelines: Vec<Pipeline>,
     /// If there is an error, none of the scenarios may run.
     pub errors: Vec<Diagnostic>,
+    /// The warnings about the selected scenarios and the files that they use.
+    pub warnings: Vec<Diagnostic>,
     /// Whether every selected scenario has a pipeline, except for drafts.
     pub is_complete: bool,
     /// The titles of selected scenarios that contain only narration, so that there is nothing to
@@ -201,10 +203,20 @@ impl Workspace {
         }
         errors.extend(self.override_errors(selected, scope));
 
+        let is_selected_warning = |diagnostic: &&Diagnostic| {
+            let path = diagnostic.span.path.as_str();
+            diagnostic.severity == Severity::Warning
+                && used_files.as_ref().is_none_or(|used_files| {
+                    used_files.contains(path) && (!features.contains(path) || is_needed(diagnostic))
+                })
+        };
+        let warnings = report.diagnostics.iter().filter(is_selected_warning);
+
         RunnableScenarios {
             missing_by_slug: self.missing_by_slug(selected, &errors),
             pipelines,
             errors,
+            warnings: warnings.cloned().collect(),
             is_complete,
             drafts,
         }

@@ -172,6 +172,22 @@ impl Contract {
     pub fn primary_key(&self) -> Option<&UniqueKey> {
         self.keys.iter().find(|key| key.primary)
     }
+
+    /// The rule that rejects nulls in a field, as in [`FieldRules::required`]: its own `@required`,
+    /// or else the `@key` that it is part of.
+    #[must_use]
+    pub fn required_rule(&self, field: &Field) -> Option<Option<OnFail>> {
+        let key = self.primary_key();
+        let key = key.filter(|key| key.columns.contains(&field.name));
+        field.rules.required.or(key.map(|key| key.on_fail))
+    }
+
+    /// The policy for nulls in a field. `None` if the field is optional.
+    #[must_use]
+    pub fn null_policy(&self, field: &Field) -> Option<OnFail> {
+        let own = self.required_rule(field)?;
+        Some(own.unwrap_or(self.on_fail))
+    }
 }
 
 /// Columns whose combined values are unique in a source.

@@ -132,11 +132,22 @@ impl CanonicalSql {
     /// breaks `self`.
     #[must_use]
     pub fn implies(&self, other: &Self) -> bool {
-        !other.conjuncts.is_empty()
-            && other
+        other.follows_from([self])
+    }
+
+    /// Whether `premises` together [imply](Self::implies) `self`.
+    #[must_use]
+    pub fn follows_from<'p>(&self, premises: impl IntoIterator<Item = &'p Self>) -> bool {
+        let known: Vec<&Conjunct> = premises
+            .into_iter()
+            .flat_map(|premise| &premise.conjuncts)
+            .collect();
+
+        !self.conjuncts.is_empty()
+            && self
                 .conjuncts
                 .iter()
-                .all(|wanted| self.conjuncts.iter().any(|own| own.implies(wanted)))
+                .all(|wanted| known.iter().any(|known| known.implies(wanted)))
     }
 
     /// Renames views in the form; `names` maps old names to new ones. Names are in quotes that

@@ -24,7 +24,7 @@ pub use operator::{Influence, OperatorKind};
 pub use outline::{JoinOutline, QueryOutline, RelationOutline, Term, WindowOutline};
 pub use tables::{ROW_COUNT_FUNCTIONS, counted_views, table_names};
 pub use text::{cast_sql, literal, quote_name, readable_cast, readable_name};
-pub use tokens::{replace_names, same_tokens, token_form};
+pub use tokens::{replace_names, same_syntax, same_tokens, token_form};
 
 use crate::ir::{MinGroup, PluginFunction};
 use crate::schema::Schema;
@@ -341,6 +341,13 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         sources: &[String],
         steps: &[String],
     ) -> Result<(), Vec<SqlError>>;
+
+    /// Parses an expression or a `select`, and prints it with keywords in upper case and names as
+    /// written. `None` if it cannot be parsed without the values of its parameters.
+    fn reprint(&self, sql: &str) -> Option<String> {
+        let _ = sql;
+        None
+    }
 
     /// The normal form of an expression over one row of `input`, whichever columns are nullable.
     /// `None` when the expression has errors or is not deterministic.

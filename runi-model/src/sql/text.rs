@@ -1,7 +1,16 @@
 //! Quoting and casts for generated SQL, both for execution and for display.
 
-use super::tokens::RESERVED;
 use crate::types::{DataType, TimeUnit};
+
+/// Reserved SQL words. A column with such a name needs quotes in some positions.
+#[rustfmt::skip]
+const RESERVED: &[&str] = &[
+    "all", "and", "as", "asc", "between", "by", "case", "cast", "cross", "desc", "distinct", "else",
+    "end", "except", "exists", "false", "from", "full", "group", "having", "ilike", "in", "inner",
+    "intersect", "is", "join", "like", "limit", "natural", "not", "null", "nulls", "offset", "on",
+    "or", "order", "outer", "over", "partition", "select", "then", "true", "try_cast", "union",
+    "using", "when", "where", "with",
+];
 
 /// A column name in double quotes.
 #[must_use]

@@ -1,21 +1,15 @@
 //! Token-level comparison of SQL.
 //!
-//! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and
+//! The comparison ignores layout, comments, the case of function names, `!=` for `<>`, and
 //! enclosing parentheses. It needs no engine and is tried first; if it finds a difference,
 //! [`super::CanonicalSql`] decides.
+//!
+//! A word such as `Limit` may be a keyword or the name of a column, and only the parser knows which.
+//! So the case of keywords is ignored only by [`same_syntax`].
 
+use super::SqlEngine;
 use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;
-
-/// Reserved SQL words. A column with such a name needs quotes, so their case can be ignored.
-#[rustfmt::skip]
-pub(super) const RESERVED: &[&str] = &[
-    "all", "and", "as", "asc", "between", "by", "case", "cast", "cross", "desc", "distinct", "else",
-    "end", "except", "exists", "false", "from", "full", "group", "having", "ilike", "in", "inner",
-    "intersect", "is", "join", "like", "limit", "natural", "not", "null", "nulls", "offset", "on",
-    "or", "order", "outer", "over", "partition", "select", "then", "true", "try_cast", "union",
-    "using", "when", "where", "with",
-];
 
 #[derive(Debug, Clone, Copy)]
 struct Token<'t> {
@@ -75,7 +69,7 @@ pub fn token_form(sql: &str) -> String {
         }
         if token.is_symbol(&["!="]) {
             out.push_str("<>");
-        } else if ignores_case(*token, tokens.get(at + 1), is_query) {
+        } else if is_function_name(*token, tokens.get(at + 1), is_query) {
             out.push_str(&token.text.to_lowercase());
         } else {
             out.push_str(token.text);
@@ -85,10 +79,24 @@ pub fn token_form(sql: &str) -> String {
     out
 }
 
-/// Whether two SQL strings differ only in layout, comments and the case of keywords.
+/// Whether two SQL strings differ only in layout and comments.
 #[must_use]
 pub fn same_tokens(a: &str, b: &str) -> bool {
     a == b || token_form(a) == token_form(b)
+}
+
+/// Whether two expressions or queries differ only in layout, comments and the case of keywords.
+#[must_use]
+pub fn same_syntax(engine: &dyn SqlEngine, a: &str, b: &str) -> bool {
+    if same_tokens(a, b) {
+        return true;
+    }
+    if !token_form(a).eq_ignore_ascii_case(&token_form(b)) {
+        return false;
+    }
+
+    let printed = engine.reprint(a).zip(engine.reprint(b));
+    printed.is_some_and(|(a, b)| same_tokens(&a, &b))
 }
 
 /// Replaces each identifier for which `replacement` returns a string, except function names and
@@ -118,17 +126,8 @@ pub fn replace_names(
     Some(out.join(" "))
 }
 
-/// Whether the case of a token has no meaning, as in keywords and names of functions.
-fn ignores_case(token: Token<'_>, next: Option<&Token<'_>>, is_query: bool) -> bool {
-    if token.is_word(RESERVED) {
-        return true;
-    }
-    // These words are reserved only before certain others.
-    if token.is_word(&["left", "right"])
-        && next.is_some_and(|next| next.is_word(&["join", "outer", "semi", "anti"]))
-    {
-        return true;
-    }
+/// Whether a token is the name of a function, whose case has no meaning.
+fn is_function_name(token: Token<'_>, next: Option<&Token<'_>>, is_query: bool) -> bool {
     // In a query, a name before a parenthesis may be a table with a list of columns.
     let is_function = !is_query && next.is_some_and(|next| next.is_symbol(&["("]));
     is_function && token.kind == Lexeme::Word && !token.text.starts_with('$')
@@ -179,15 +178,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layout_comments_and_the_case_of_keywords_are_ignored() {
+    fn layout_and_comments_are_ignored() {
         for (a, b) in [
-            ("a>1 AND b is NULL", "a > 1 and b IS null"),
+            ("a>1 and b is null", "a > 1 and b  is null"),
             ("a -- why\n > 1", "a > 1"),
             ("a /* x /* y */ z */ > 1", "a>1"),
             ("((a > 1))", "a > 1"),
             ("a != 1", "a <> 1"),
             ("LOWER(x)", "lower( x )"),
-            ("a LEFT JOIN b", "a left join b"),
         ] {
             assert_eq!(token_form(a), token_form(b), "{a}");
         }
@@ -205,6 +203,7 @@ mod tests {
             ("1 2", "12"),
             ("$Rate", "$rate"),
             ("left", "LEFT"),
+            ("a as Offset", "a as offset"),
             ("a < > b", "a <> b"),
             ("E'\\' AND'", "E'\\' and'"),
             ("select a from T (a), t", "select a from t (a), t"),

@@ -101,6 +101,29 @@ impl<'a> SqlText<'a> {
         }
     }
 
+    /// Parses an expression or a query with unbound parameters, and prints the tree.
+    pub(crate) fn reprint(text: &'a str) -> Option<String> {
+        let mut tokens = Tokenizer::new(&RuniDialect::default(), text)
+            .tokenize_with_location()
+            .ok()?;
+        prepare_tokens(&mut tokens);
+        let unbound = Self { text, tokens };
+        reject_long_chains(&unbound).ok()?;
+
+        let first = unbound.first_word().map(|(word, _)| word.keyword);
+        let dialect = RuniDialect::default();
+        let mut parser = unbound.parser(&dialect);
+        let printed = match first {
+            Some(Keyword::SELECT | Keyword::WITH | Keyword::FROM) => {
+                parser.parse_query().ok()?.to_string()
+            }
+            _ => parser.parse_expr().ok()?.to_string(),
+        };
+
+        unbound.expect_end(&mut parser).ok()?;
+        Some(printed)
+    }
+
     /// Parses one scalar expression. Text after it is an error.
     pub(crate) fn parse_expr(&self) -> Result<ast::Expr, Vec<SqlError>> {
         use Keyword::{CREATE, DELETE, INSERT, SELECT, UPDATE, WITH};

@@ -23,7 +23,8 @@ pub(super) struct SharedColumn {
 }
 
 impl SharedColumn {
-    pub(super) fn new(name: &str, before: &DataType, after: &DataType) -> Self {
+    /// With `is_exact`, floats have no tolerance.
+    pub(super) fn new(name: &str, before: &DataType, after: &DataType, is_exact: bool) -> Self {
         let either = |ty: DataType| *before == ty || *after == ty;
         let both = |is_kind: fn(&DataType) -> bool| is_kind(before) && is_kind(after);
 
@@ -60,7 +61,7 @@ impl SharedColumn {
         Self {
             name: name.to_owned(),
             ty,
-            tolerance,
+            tolerance: tolerance.map(|tolerance| if is_exact { 0.0 } else { tolerance }),
         }
     }
 

@@ -25,6 +25,8 @@ pub(super) struct RowMatcher<'a> {
     /// The columns in which matching rows are equal: the key, or else all but the floats.
     group: Vec<usize>,
     rows: BTreeMap<RowChange, u64>,
+    /// The number of rows that are equal only within the tolerance.
+    approximate_rows: u64,
     /// The number of changed cells, by the position of their column.
     cells: BTreeMap<usize, u64>,
     samples: Vec<RowSample>,
@@ -49,6 +51,7 @@ impl<'a> RowMatcher<'a> {
             },
             key,
             rows: BTreeMap::new(),
+            approximate_rows: 0,
             cells: BTreeMap::new(),
             samples: Vec::new(),
         }
@@ -102,6 +105,7 @@ impl<'a> RowMatcher<'a> {
         diff.added_rows = count(RowChange::Added);
         diff.removed_rows = count(RowChange::Removed);
         diff.changed_rows = count(RowChange::Changed);
+        diff.approximate_rows = self.approximate_rows;
         if diff.differing_rows() == 0 {
             diff.is_key_inferred = false;
             return;
@@ -143,8 +147,13 @@ impl<'a> RowMatcher<'a> {
             .filter(|(_, (column, (old, new)))| !column.is_equal((old, before.1), (new, after.1)))
             .map(|(position, _)| position)
             .collect();
-        if changed.is_empty() || self.key.is_empty() {
-            return changed.is_empty();
+        // Identical rows have already been canceled by their hashes.
+        if changed.is_empty() {
+            self.approximate_rows += 1;
+            return true;
+        }
+        if self.key.is_empty() {
+            return false;
         }
 
         for position in &changed {
@@ -163,9 +172,18 @@ impl<'a> RowMatcher<'a> {
         after: Option<RowRef<'_>>,
         changed: &[usize],
     ) {
-        let count = self.rows.entry(change).or_default();
-        *count += 1;
-        if *count > self.comparison.samples as u64 {
+        *self.rows.entry(change).or_default() += 1;
+
+        let kept = self.samples.iter().filter(|it| it.change == change);
+        if kept.count() >= self.comparison.samples {
+            return;
+        }
+
+        // `*** → ***` says no more than the counts of the changed columns.
+        let mut changed_columns = changed.iter().filter_map(|it| self.columns.get(*it));
+        if change == RowChange::Changed
+            && changed_columns.all(|column| self.comparison.hidden.contains(&column.name))
+        {
             return;
         }
 

@@ -8,6 +8,7 @@
 mod columns;
 mod exposure;
 mod matching;
+mod rounding;
 mod scan;
 mod staging;
 mod tables;
@@ -61,6 +62,7 @@ pub fn compare_versions(
             comparison.diff.uncompared.push(UncomparedDataset {
                 name: scenario.slug.clone(),
                 reason: "the scenario has errors".to_owned(),
+                is_regression: false,
             });
         }
     }
@@ -165,6 +167,15 @@ struct Writer<'a> {
     sink: &'a SinkNode,
 }
 
+impl Writer<'_> {
+    /// The scenario and the step whose rows it writes.
+    fn origin(&self) -> (&str, Option<&str>) {
+        let input = self.pipeline.nodes.get(self.sink.input.index());
+        let step = input.map(|node| node.name.as_str());
+        (self.pipeline.slug.as_str(), step)
+    }
+}
+
 /// The sinks that write one location, in each version.
 #[derive(Debug, Default)]
 struct Dataset<'a> {
@@ -239,7 +250,8 @@ fn writers_by_path(pipelines: &[Pipeline]) -> BTreeMap<String, Vec<Writer<'_>>> 
     writers
 }
 
-/// Matches the datasets of both versions by their location, or by their name if they have moved.
+/// Matches the datasets of both versions by their location. Those that have moved are matched by
+/// their name, or else by the step that they store.
 fn pair_datasets<'a>(base: &WorkspaceVersion<'a>, head: &WorkspaceVersion<'a>) -> Vec<Dataset<'a>> {
     let mut unmatched = writers_by_path(base.pipelines);
     let mut datasets: Vec<Dataset<'a>> = writers_by_path(head.pipelines)
@@ -250,18 +262,27 @@ fn pair_datasets<'a>(base: &WorkspaceVersion<'a>, head: &WorkspaceVersion<'a>) -
         })
         .collect();
 
-    for base in unmatched.into_values() {
-        let removed = Dataset {
-            base,
-            head: Vec::new(),
-        };
-        let is_moved =
-            |added: &&mut Dataset<'a>| added.base.is_empty() && added.name() == removed.name();
-        match datasets.iter_mut().find(is_moved) {
-            Some(moved) => moved.base = removed.base,
-            None => datasets.push(removed),
+    let mut removed: Vec<Vec<Writer<'a>>> = unmatched.into_values().collect();
+    let rules: [fn(&Writer<'a>, &Writer<'a>) -> bool; 2] = [
+        |old, new| old.sink.name == new.sink.name,
+        |old, new| old.origin() == new.origin() && old.sink.route == new.sink.route,
+    ];
+    for is_moved in rules {
+        for added in datasets.iter_mut().filter(|it| it.base.is_empty()) {
+            let found = removed.iter().position(|base| {
+                let writers = base.first().zip(added.head.first());
+                writers.is_some_and(|(old, new)| is_moved(old, new))
+            });
+            if let Some(position) = found {
+                added.base = removed.remove(position);
+            }
         }
     }
+
+    datasets.extend(removed.into_iter().map(|base| Dataset {
+        base,
+        head: Vec::new(),
+    }));
     datasets
 }
 
@@ -282,6 +303,8 @@ struct Verdict {
     is_affected: bool,
     /// Whether its readers can get other rows.
     differs: bool,
+    /// Whether its floats can differ between two runs on the same rows.
+    has_rounding_noise: bool,
     exposure: Exposure,
 }
 
@@ -289,6 +312,7 @@ impl Verdict {
     const UNKNOWN: Self = Self {
         is_affected: true,
         differs: true,
+        has_rounding_noise: true,
         exposure: Exposure::Input,
     };
 }
@@ -298,6 +322,10 @@ impl Verdict {
 enum Obstacle {
     Interrupted,
     Failed(String),
+    /// The run of a scenario fails.
+    RunFailed(String),
+    /// The run of a scenario fails, and only the new version needs it.
+    Regression(String),
 }
 
 impl From<EngineError> for Obstacle {
@@ -389,9 +417,15 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         let inherited = upstream.iter().map(|read| read.exposure);
         verdict.exposure = own.chain(inherited).max().unwrap_or(Exposure::None);
 
+        // Both versions read the same rows of a dataset that is not affected.
+        let mut pipelines = dataset.all_writers().map(|(_, writer)| writer.pipeline);
+        verdict.has_rounding_noise = verdict.is_affected
+            && (upstream.iter().any(|read| read.has_rounding_noise)
+                || pipelines.any(rounding::may_aggregate));
+
         verdict.differs = match status {
             Some(status) => {
-                let compared = self.compare(dataset, verdict.exposure);
+                let compared = self.compare(dataset, verdict);
                 self.record(dataset.name(), status, compared)? || has_other_columns(dataset)
             }
             None => false,
@@ -408,6 +442,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         compared: Result<(TableDiff, Vec<String>), Obstacle>,
     ) -> Result<bool, EngineError> {
         let name = name.to_owned();
+        let is_regression = matches!(compared, Err(Obstacle::Regression(_)));
         match compared {
             Ok((table, notes)) => {
                 let differs = table.differs() || !table.ignored_columns.is_empty();
@@ -419,10 +454,16 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
                 });
                 Ok(differs)
             }
-            Err(Obstacle::Failed(reason)) => {
-                self.diff
-                    .uncompared
-                    .push(UncomparedDataset { name, reason });
+            Err(
+                Obstacle::Failed(reason)
+                | Obstacle::RunFailed(reason)
+                | Obstacle::Regression(reason),
+            ) => {
+                self.diff.uncompared.push(UncomparedDataset {
+                    name,
+                    reason,
+                    is_regression,
+                });
                 Ok(true)
             }
             Err(Obstacle::Interrupted) => Err(EngineError::Interrupted),
@@ -433,19 +474,25 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
     fn compare(
         &mut self,
         dataset: &Dataset<'v>,
-        exposure: Exposure,
+        verdict: Verdict,
     ) -> Result<(TableDiff, Vec<String>), Obstacle> {
+        let exposure = verdict.exposure;
         self.require_both_versions(dataset)?;
         if let Some(reason) = exposure.refusal() {
             return Err(Obstacle::Failed(reason.to_owned()));
         }
 
         let mut comparison = self.stage(dataset).map_err(|obstacle| match obstacle {
-            Obstacle::Failed(_) if exposure == Exposure::Input => Obstacle::Failed(
+            _ if exposure != Exposure::Input => obstacle,
+            Obstacle::Interrupted => Obstacle::Interrupted,
+            Obstacle::Regression(_) => Obstacle::Regression(
+                "it reads a new input, and the new version fails; `runi run` shows why".to_owned(),
+            ),
+            Obstacle::Failed(_) | Obstacle::RunFailed(_) => Obstacle::Failed(
                 "it reads a new input, and a version fails; `runi run` shows why".to_owned(),
             ),
-            other => other,
         })?;
+        comparison.is_exact = !verdict.has_rounding_noise;
         if exposure != Exposure::None {
             comparison.samples = 0;
         }
@@ -518,7 +565,13 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         let denies_inference = self.base.workspace.manifest().denies_inference;
 
         for (side, Writer { pipeline, sink }) in dataset.all_writers() {
-            self.run(side, pipeline)?;
+            // The writers of the old version come first, so they have succeeded.
+            let ran_before = side == Side::Head && !dataset.base.is_empty();
+            self.run(side, pipeline)
+                .map_err(|obstacle| match obstacle {
+                    Obstacle::RunFailed(reason) if ran_before => Obstacle::Regression(reason),
+                    other => other,
+                })?;
 
             let WorkspaceVersion {
                 workspace, options, ..

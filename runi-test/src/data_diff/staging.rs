@@ -139,13 +139,13 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
 
         let failed_check = outcome.record.failed_checks().next();
         let cause = match (outcome.error.map(Obstacle::from), failed_check) {
-            (Some(Obstacle::Interrupted), _) => return Err(Obstacle::Interrupted),
             (Some(Obstacle::Failed(cause)), _) => cause,
+            (Some(other), _) => return Err(other),
             (None, Some(check)) => format!("{} ({})", check.title, check.observed),
             (None, None) => return Ok(()),
         };
         let (version, slug) = (side.name(), &pipeline.slug);
-        Err(Obstacle::Failed(format!(
+        Err(Obstacle::RunFailed(format!(
             "the {version} version of `{slug}` fails: {cause}"
         )))
     }

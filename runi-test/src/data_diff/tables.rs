@@ -81,6 +81,8 @@ pub(super) struct TableComparison {
     pub(super) ignored: BTreeSet<String>,
     /// The number of samples for each kind of difference.
     pub(super) samples: usize,
+    /// Whether floats have no tolerance, because no sum has rounded them.
+    pub(super) is_exact: bool,
 }
 
 impl TableComparison {
@@ -104,8 +106,8 @@ impl TableComparison {
 
 /// Compares two tables in the columns that they share. A table that is `None` has no rows.
 ///
-/// Numbers and times are compared by value, whatever their types, and floats with a relative
-/// tolerance of 1e-9, or 1e-6 for a `float32`.
+/// Numbers and times are compared by value, whatever their types. Unless the comparison is exact,
+/// floats have a relative tolerance of 1e-9, or 1e-6 for a `float32`.
 ///
 /// # Errors
 /// If a table cannot be read, has a value that does not fit its schema, or the comparison is
@@ -127,7 +129,12 @@ pub(super) fn compare_tables(
 
     let shared = new.columns.iter().filter_map(|column| {
         let earlier = old.get(&column.name)?;
-        Some(SharedColumn::new(&column.name, &earlier.ty, &column.ty))
+        Some(SharedColumn::new(
+            &column.name,
+            &earlier.ty,
+            &column.ty,
+            comparison.is_exact,
+        ))
     });
     let (ignored, columns): (Vec<_>, Vec<_>) =
         shared.partition(|column| comparison.ignored.contains(&column.name));
@@ -406,6 +413,7 @@ mod tests {
         for memory in [1 << 20, 200] {
             let diff = compare(rows, FLOATS, &[], memory);
             assert_eq!((counts(&diff), diff.key.len()), ([1, 3, 0], 0));
+            assert_eq!(diff.approximate_rows, 1);
         }
     }
 

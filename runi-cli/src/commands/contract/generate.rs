@@ -173,7 +173,7 @@ pub(super) fn exec(
     if args.format == DataFormat::Json {
         shell.print_json(&to_json(&outcomes, &sources))?;
     } else if args.check {
-        print_drift(&outcomes, shell);
+        print_drift(&outcomes, &sources, shell);
     } else {
         print_outcomes(&outcomes, writes, shell);
         print_remarks(&sources, shell);
@@ -522,6 +522,7 @@ fn import_options(
         dialect,
         sheet: args.sheet.clone(),
         rows: *rows,
+        other_files: Vec::new(),
         values: *values,
         sensitive,
         tables: BTreeMap::new(),

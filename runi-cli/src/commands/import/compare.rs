@@ -48,6 +48,7 @@ pub(super) fn compare(
             None => missing.push(UncomparedDataset {
                 name: relation.dataset.clone(),
                 reason: "dbt's catalog does not have its table".to_owned(),
+                is_regression: false,
             }),
         }
     }

@@ -25,6 +25,8 @@ struct SampledDataset {
     path: String,
     location: DataLocation,
     sample: PathBuf,
+    /// The other files that `path` matches.
+    other_files: Vec<PathBuf>,
     /// `None` for plain files.
     directory: Option<DatasetDirectory>,
 }
@@ -145,6 +147,7 @@ impl SampledDataset {
                 location: DataLocation::new(&path, directory.format()),
                 path,
                 sample: absolute.clone(),
+                other_files: Vec::new(),
                 directory: Some(directory),
             });
         }
@@ -178,6 +181,7 @@ impl SampledDataset {
             path,
             location,
             sample: absolute,
+            other_files: Vec::new(),
             directory: None,
         })
     }
@@ -210,6 +214,9 @@ impl SampledDataset {
 
         if pattern(&self.path) == pattern(&other.path) {
             self.path = pattern(&self.path);
+            if other.sample != self.sample && !self.other_files.contains(&other.sample) {
+                self.other_files.push(other.sample.clone());
+            }
         }
     }
 
@@ -222,6 +229,7 @@ impl SampledDataset {
         let options = ImportOptions {
             name: Some(self.name.clone()),
             rows,
+            other_files: self.other_files.clone(),
             ..ImportOptions::default()
         };
         let name = self.sample.to_string_lossy();

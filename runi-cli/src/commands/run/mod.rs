@@ -228,6 +228,7 @@ pub(super) fn exec(
         }
         return Ok(workspace::exit_for_errors(&selected.errors));
     }
+    workspace::print_warnings(global, &workspace, &selected, shell);
     if let Some(artifact) = &artifact
         && global.variables.is_empty()
     {

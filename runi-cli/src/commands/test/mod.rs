@@ -299,6 +299,8 @@ fn with_suite<T>(
 
     if let Some(artifact) = artifact {
         artifact.apply_plan(&workspace, &mut selected.pipelines)?;
+    } else {
+        workspace::print_warnings(global, &workspace, &selected, shell);
     }
     let pipelines = workspace.uncut(&*workspace::engine(), selected.pipelines);
     work(&TestSuite {

@@ -24,13 +24,15 @@ pub(super) fn to_text(data: &DataDiff) -> String {
         out.push_str(&dataset_text(&title, dataset));
     }
 
-    for dataset in &data.uncompared {
-        let mark = if data.threshold.is_some() { "×" } else { "!" };
-        let _ = writeln!(
-            out,
-            "  {mark} {}: not compared: {}",
-            dataset.name, dataset.reason
-        );
+    for (dataset, names) in data.uncompared_by_cause() {
+        let mark = if data.fails_check(dataset) { "×" } else { "!" };
+        let status = if dataset.is_regression {
+            ""
+        } else {
+            "not compared: "
+        };
+        let (names, reason) = (names.join(", "), &dataset.reason);
+        let _ = writeln!(out, "  {mark} {names}: {status}{reason}");
     }
     out
 }

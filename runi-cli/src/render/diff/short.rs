@@ -104,6 +104,17 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
 /// the removed blocks.
 fn shorten(blocks: &mut Vec<SummaryBlock>) -> Vec<SummaryBlock> {
     let rows = |line: &String| line.chars().count().div_ceil(WIDTH).max(1);
+
+    // If all blocks that need attention fit, none of them gives way to the details of another.
+    let is_urgent =
+        |block: &&SummaryBlock| block.importance >= importance(&FindingDecision::Warned);
+    let urgent = blocks.iter().filter(is_urgent);
+    let wanted = if urgent.clone().map(|it| rows(&it.line)).sum::<usize>() <= LINES {
+        urgent.count().max(LISTED)
+    } else {
+        LISTED
+    };
+
     let mut left = LINES;
     let fits = |block: &&SummaryBlock| match left.checked_sub(rows(&block.line)) {
         Some(rest) => {
@@ -112,7 +123,7 @@ fn shorten(blocks: &mut Vec<SummaryBlock>) -> Vec<SummaryBlock> {
         }
         None => false,
     };
-    let listed = blocks.iter().take(LISTED).take_while(fits).count();
+    let listed = blocks.iter().take(wanted).take_while(fits).count();
 
     let mut seen = BTreeSet::new();
     for (index, block) in blocks.iter_mut().enumerate() {
@@ -121,7 +132,10 @@ fn shorten(blocks: &mut Vec<SummaryBlock>) -> Vec<SummaryBlock> {
             .details
             .retain(|line| !line.starts_with(HELP) || seen.insert(line.clone()));
         let needed: usize = block.details.iter().map(rows).sum();
-        match left.checked_sub(needed).filter(|_| index < listed) {
+        match left
+            .checked_sub(needed)
+            .filter(|_| index < listed.min(LISTED))
+        {
             Some(rest) => left = rest,
             None => block.details.clear(),
         }

@@ -60,10 +60,10 @@ fn a_run_without_its_secret_causes_an_alert() {
     scenario(
         "@sink(type=parquet, path=\"out/rows.parquet\", encryption_key=\"secret://workspace/key\")",
     );
-    assert!(
-        errors(&cluster.run(space.root(), &["plan"]))
-            .contains("create it with `runi cluster secret set rows/key --env dev`")
-    );
+    assert!(errors(&cluster.run(space.root(), &["plan"])).contains(
+        "`secret://workspace/key` is missing; create it with `runi cluster secret set \
+             rows/key --env dev`"
+    ));
     assert_eq!(
         cluster
             .run(space.root(), &["apply", "--wait"])

@@ -46,6 +46,36 @@ impl Cluster {
 }
 
 #[test]
+fn a_plan_warns_about_surprising_locations() {
+    let team = ledger();
+    let cluster = Cluster::start(team.root());
+    // Only a connected agent offers its directory.
+    cluster.text(team.root(), &["apply", "--wait"]);
+    let plan = |team: &Team| {
+        let output = cluster.run(team.root(), &["plan", "--env", "prod"]);
+        assert!(output.status.success(), "{}", errors(&output));
+        errors(&output)
+    };
+
+    let messages = plan(&team);
+    assert!(messages.contains("for relative paths"), "{messages}");
+    assert!(!messages.contains("warning"), "{messages}");
+
+    team.space.replace("Runi.toml", "outputs = \"dev\"", "");
+    let messages = plan(&team);
+    let shared = "`prod` and `dev` both write `out/pay.csv`";
+    assert!(messages.contains(shared), "{messages}");
+
+    let load = copy("load", "http://localhost:1/rows.csv", "out/load.csv");
+    let other = Team::new("site", "web", &[load]);
+    let messages = plan(&other);
+    for part in ["against another workspace", "cannot reach `localhost:1`"] {
+        assert!(messages.contains(part), "{messages}");
+    }
+    assert!(!messages.contains("both write"), "{messages}");
+}
+
+#[test]
 fn a_secret_belongs_to_one_environment_and_has_versions() {
     let team = ledger();
     let root = team.root();

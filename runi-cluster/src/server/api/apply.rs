@@ -226,6 +226,7 @@ async fn revalidate(
         overrides: Vec::new(),
         demands: Vec::new(),
         broken_consumers: Vec::new(),
+        working_directories: Vec::new(),
         ..plan
     };
     if current.plan != plan {

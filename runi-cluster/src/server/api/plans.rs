@@ -3,7 +3,7 @@
 use super::approvals::required_approvals;
 use super::deployments::{or_default, require_any_role, require_reader};
 use super::overrides::visible_overrides;
-use super::warnings::{missing_secrets, withheld_access};
+use super::warnings::{blocked_hosts, missing_secrets, withheld_access};
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
 use crate::auth::herds::{DeployedHerd, deployed_herd};
@@ -286,8 +286,8 @@ fn plan_if_unchanged(
     Ok(None)
 }
 
-/// Adds the warnings, and hides the names of scenarios that the caller may not see. It cannot apply
-/// such a plan anyway.
+/// Adds the working directories and the warnings, and hides the names of scenarios that the caller
+/// may not see. It cannot apply such a plan anyway.
 fn respond(
     cluster: &Cluster,
     mut plan: api::Plan,
@@ -321,11 +321,23 @@ fn respond(
     }
     plan.overrides = visible_overrides(cluster, &plan.workspace, &plan.environment, caller)?;
 
+    let datasets = cluster.runs.datasets.index()?;
+    let scenarios = deployment.scenarios.values();
+    let directories: BTreeSet<String> = scenarios
+        .filter(|deployed| deployed.has_relative_paths())
+        .map(|deployed| deployment.herd(&deployed.herd))
+        .filter(|herd| access.allows(Permission::ReadRuns, herd))
+        .filter_map(|herd| datasets.sources.working_directory(&herd))
+        .map(|directory| directory.path.display().to_string())
+        .collect();
+    plan.working_directories = directories.into_iter().collect();
+
     let mut warnings = missing_secrets(cluster, caller, deployment)?;
     warnings.extend(more_warnings);
     for (id, herd) in herds {
         if access.allows(Permission::ReadRuns, id) {
             warnings.extend(withheld_access(id, herd));
+            warnings.extend(blocked_hosts(deployment, id, herd));
         }
     }
     Ok(warnings.attach_to(plan))

@@ -1,20 +1,22 @@
-//! Warnings about unknown herds and missing secrets. These are not errors, because users can create
-//! them in any order.
+//! Warnings about unknown herds, missing secrets and blocked hosts. These are not errors, because
+//! users can add what is missing in any order.
 
 use super::deployments::is_allowed;
 use crate::auth::caller::Caller;
 use crate::auth::herds::{DeployedHerd, Grant};
 use crate::auth::rbac::restore_command;
-use crate::auth::secrets::{secret_arguments, secret_scope};
+use crate::auth::secrets::{SecretError, secret_arguments, secret_scope};
 use crate::deploy::deployment::Deployment;
 use crate::server::cluster::Cluster;
 use crate::store::keys::HerdId;
 use runi_api::WARNING;
 use runi_lang::workspace::Permission;
+use runi_lang::workspace::herd::NetworkPolicy;
 use runi_model::diagnostics::nearest;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tonic::metadata::MetadataValue;
 use tonic::{Response, Status};
+use url::Url;
 
 /// The warnings for a response.
 #[derive(Default)]
@@ -54,25 +56,62 @@ pub(super) fn missing_secrets(
             .iter()
             .map(move |secret| (deployed, secret))
     });
-    let needed: BTreeSet<(&str, &str)> = references
+    let needed: BTreeMap<(&str, &str), &String> = references
         .filter(|(_, (_, generate_if_missing))| !**generate_if_missing)
-        .filter_map(|(deployed, (reference, _))| secret_scope(reference, &deployed.herd))
+        .filter_map(|(deployed, (reference, _))| {
+            Some((secret_scope(reference, &deployed.herd)?, reference))
+        })
         .collect();
 
     let mut warnings = Vec::new();
-    for (herd, name) in needed {
+    for ((herd, name), reference) in needed {
         let id = deployment.herd(herd);
         if is_allowed(cluster, caller, Permission::ReadSecrets, &id)?
             && cluster.secrets.value(&id, name)?.is_none()
         {
-            warnings.push(format!(
-                "the secret `secret://{herd}/{name}` is missing; create it with `runi cluster \
-                 secret set {}`",
-                secret_arguments(&id, name)
-            ));
+            let missing = SecretError::Missing {
+                reference: reference.clone(),
+                arguments: secret_arguments(&id, name),
+            };
+            warnings.push(missing.to_string());
         }
     }
     Ok(ResponseWarnings(warnings))
+}
+
+/// Warns about each host of an HTTP source that the herd's runs cannot reach.
+pub(super) fn blocked_hosts(
+    deployment: &Deployment,
+    id: &HerdId,
+    herd: &DeployedHerd,
+) -> Vec<String> {
+    let allowed: &[String] = match herd.declared.as_ref().map(|it| &it.isolation.network) {
+        Some(NetworkPolicy::Everything) => return Vec::new(),
+        Some(NetworkPolicy::Hosts(hosts)) => hosts,
+        Some(NetworkPolicy::Nothing) | None => &[],
+    };
+    let http_host = |location: &String| {
+        let url = Url::parse(location).ok();
+        let url = url.filter(|url| matches!(url.scheme(), "http" | "https"))?;
+        let port = url.port_or_known_default()?;
+        Some(format!("{}:{port}", url.host_str()?))
+    };
+
+    let scenarios = deployment.scenarios.values();
+    let blocked: BTreeSet<String> = scenarios
+        .filter(|deployed| deployed.herd == id.name())
+        .flat_map(|deployed| &deployed.inputs)
+        .filter_map(http_host)
+        .filter(|host| !allowed.iter().any(|it| it.eq_ignore_ascii_case(host)))
+        .collect();
+
+    let warning = |host: &String| {
+        format!(
+            "the runs of the herd {id} cannot reach `{host}`; allow it with `network = \
+             [\"{host}\"]` in `[isolation]` of the herd's file"
+        )
+    };
+    blocked.iter().map(warning).collect()
 }
 
 /// Warns about each grantee whose declared access has no effect.

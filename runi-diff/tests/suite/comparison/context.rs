@@ -449,7 +449,6 @@ fn the_order_of_columns_counts_where_a_select_uses_them_by_position() {
         "with z(a, b, c) as (select * from Netted) select a, b, c from z",
         "select n.b from Netted as n(a, b, c)",
         "select * from Netted order by 2 limit 1",
-        "select '' as id, 0 as net, 0 as tax from trades t where exists (select 1 from Netted n where n.id = t.id) union all select * from Netted",
     ] {
         assert_eq!(found_for_swapped_columns(select), [message], "{select}");
     }
@@ -461,12 +460,26 @@ fn the_order_of_columns_counts_where_a_select_uses_them_by_position() {
         "select distinct * from Netted order by id limit 1",
         "with z as (select * from Netted) select * from z where tax > 1",
         "select t.symbol, n.* from trades t join Netted n on t.id = n.id",
-        "select * from Netted n where exists (select 1 from trades t where n.id = t.id)",
     ] {
         assert_eq!(
             found_for_swapped_columns(select),
             Vec::<String>::new(),
             "{select}"
+        );
+    }
+}
+
+#[test]
+fn the_order_of_columns_counts_where_it_is_not_proven_irrelevant() {
+    for select in [
+        "select '' as id, 0 as net, 0 as tax from trades t where exists (select 1 from Netted n where n.id = t.id) union all select * from Netted",
+        "select * exclude (id) from Netted n where exists (select 1 from trades t where n.id = t.id) order by all limit 1",
+        "select net from (select distinct on (id) * from Netted order by all) z",
+    ] {
+        let found = found_for_swapped_columns(select);
+        assert!(
+            matches!(&found[..], [change] if change.contains("may use columns of `Netted` by position")),
+            "{select}: {found:?}"
         );
     }
 }

@@ -7,7 +7,7 @@ use runi_diff::contract::{LocatedContract, added, compare, compare_located, remo
 use runi_lang::ast::ContractFile;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, fmt, parse};
-use runi_model::compatibility::{CompatibilityRule, rules};
+use runi_model::compatibility::{CompatibilityRule, CompatibilityVerdict, rules};
 use runi_model::contract::Contract;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -325,9 +325,9 @@ fn a_renamed_rule_is_recognized_by_its_condition() {
 fn conditions_with_the_same_text_need_no_engine() {
     let never =
         || -> std::sync::Arc<dyn runi_model::sql::SqlEngine> { panic!("an engine was created") };
-    let old = contract("  @rule \"one\": a > 1 and side is NOT null\n  @rule \"two\": b > 1");
+    let old = contract("  @rule \"one\": a > 1 and side is not null\n  @rule \"two\": b > 1");
     let new = contract(
-        "  @rule \"two\": (b > 1)\n  @rule(on_fail=warn) \"one\": a > 1\n    AND side IS not null -- known",
+        "  @rule \"two\": (b > 1)\n  @rule(on_fail=warn) \"one\": a > 1\n    and side is not null -- known",
     );
     let found = compare(&old, &new, &never);
     assert_eq!(
@@ -546,5 +546,106 @@ fn other_names_of_utc_are_the_same_type() {
     assert_eq!(
         rule_ids(&at("timestamp(Europe/Paris)"), &at("timestamp(UTC)")),
         ["T007", "T007"]
+    );
+}
+
+#[test]
+fn the_policy_for_nulls_in_a_key_column_is_compared() {
+    let keyed = |tag: &str, key: &str| contract(&format!("  id  int64  {tag}\n  @key(id{key})"));
+
+    for (key, weaker, stricter) in [
+        ("", "", "@required(on_fail=fail)"),
+        (", on_fail=warn", "", "@required"),
+        ("", "@required(on_fail=warn)", ""),
+    ] {
+        let (weaker, stricter) = (keyed(weaker, key), keyed(stricter, key));
+        assert_eq!(rule_ids(&weaker, &stricter), ["Q003"], "{stricter:?}");
+        assert_eq!(rule_ids(&stricter, &weaker), ["Q004"], "{weaker:?}");
+    }
+
+    assert_eq!(
+        rule_ids(&keyed("", ""), &keyed("", ", on_fail=fail")),
+        ["Q003"]
+    );
+}
+
+#[test]
+fn the_case_of_a_member_counts_even_if_it_looks_like_a_keyword() {
+    let with_rule = |sql: &str| {
+        contract(&format!(
+            "  v  struct<From: int64, from: int64>\n  @rule \"r\": {sql}"
+        ))
+    };
+
+    assert_eq!(
+        rule_ids(&with_rule("v.From > 0"), &with_rule("v.from > 0")),
+        ["Q005"]
+    );
+}
+
+#[test]
+fn a_wider_type_needs_a_review_if_a_rule_depends_on_it() {
+    use CompatibilityVerdict::{Compatible, Review};
+
+    for (old, new, rest, wanted) in [
+        ("int32", "float64", "\n  @rule: v / 2 = 1", Review),
+        ("int32", "decimal(20, 2)", "\n  @rule: v / 2 = 1", Review),
+        ("float32", "float64", "  @range(max=0.1)", Review),
+        ("int32", "float64", "\n  @rule: a / 2 = 1", Compatible),
+        ("int32", "int64", "\n  @rule: v / 2 = 1", Compatible),
+    ] {
+        let [before, after] = [old, new].map(|ty| contract(&format!("  v  {ty}{rest}")));
+
+        let found = compare(&before, &after, &engine);
+
+        let retyped = found.iter().find(|it| it.rule.id.starts_with('T'));
+        assert_eq!(retyped.unwrap().producer, wanted, "{old} to {new}: {rest}");
+    }
+}
+
+#[test]
+fn untitled_rules_are_judged_by_their_conditions() {
+    let breaking = |old: &str, new: &str| -> Vec<&str> {
+        let found = compare(&contract(old), &contract(new), &engine).into_iter();
+        found
+            .filter(|change| change.consumer.breaks() || change.producer.breaks())
+            .map(|change| change.rule.id)
+            .collect()
+    };
+    let (whole, parts) = ("  @rule: a > 0 and b > 0", "  @rule: a > 0\n  @rule: b > 0");
+    let none = Vec::<&str>::new();
+
+    assert_eq!(breaking("  @rule: a > 3", "  @rule: a > 0"), ["Q002"]);
+    assert_eq!(breaking("  @rule: a > 0", "  @rule: a > 3"), ["Q001"]);
+    assert_eq!(breaking(whole, parts), none);
+    assert_eq!(breaking(parts, whole), none);
+
+    assert_eq!(
+        breaking(whole, "  @rule: a > 0\n  @rule(on_fail=fail): b > 0"),
+        ["Q001"]
+    );
+    let guarded = breaking(
+        "  @rule: b <> 0 and a / b > 1",
+        "  @rule: b <> 0\n  @rule: a / b > 1",
+    );
+    assert!(guarded.contains(&"Q001"), "{guarded:?}");
+}
+
+#[test]
+fn rules_of_a_new_nested_field_break_only_rows_that_have_its_parent() {
+    let old = contract("  v  struct<a: int64>");
+    let with_rule = |rule: &str| {
+        contract(&format!(
+            "  v  struct<a: int64, w: struct<x: int64>>\n  {rule}"
+        ))
+    };
+
+    assert_eq!(
+        rule_ids(&old, &with_rule("v.w.x @required @range(min=1)")),
+        ["F001"]
+    );
+    assert_eq!(
+        rule_ids(&old, &with_rule("v.w @required")),
+        ["F001", "N001"]
     );
 }

@@ -463,3 +463,57 @@ fn a_step_that_was_renamed_and_changed_is_one_change() {
         "{found:?}"
     );
 }
+
+/// A scenario with one action.
+fn with_action(action: &str) -> String {
+    format!(
+        "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeOut) as t\n  \
+         @step(name=Only)\n    @do {action}\n  @sink(type=json, path=\"out/a.jsonl\")\n"
+    )
+}
+
+#[test]
+fn the_case_of_a_name_counts_even_if_it_looks_like_a_keyword() {
+    for (action, name) in [
+        ("Limit = 0", "Limit"),
+        ("select id as Offset from t", "Offset"),
+        ("rename worth to Desc", "Desc"),
+        ("x = to_json({From: worth})", "From"),
+    ] {
+        let lowered = action.replace(name, &name.to_lowercase());
+        let found = differences(&with_action(action), &with_action(&lowered));
+        assert!(!found.is_empty(), "{action}");
+    }
+}
+
+#[test]
+fn the_case_of_keywords_is_ignored_in_a_query_without_a_normal_form() {
+    let old = "select id from t where exists (select 1 from t u where u.worth > t.worth)";
+    let new = "SELECT id FROM t WHERE EXISTS (SELECT 1 FROM t u WHERE u.worth > t.worth)";
+
+    assert_eq!(
+        differences(&with_action(old), &with_action(new)),
+        Vec::<String>::new()
+    );
+}
+
+#[test]
+fn a_changed_query_is_described_without_its_cosmetic_edits() {
+    let old = "select t.id, t.worth * 2 as w from t left join t u on t.id = u.id";
+    let new = "select t.id, 2 * t.worth as w from t join t u on t.id = u.id";
+
+    assert_eq!(
+        differences(&with_action(old), &with_action(new)),
+        ["W009 S [Only] the `select` now contains `join` instead of `left join`"]
+    );
+}
+
+#[test]
+fn an_unnamed_sink_with_another_path_has_moved() {
+    let old = with_action("x = 1");
+
+    assert_eq!(
+        differences(&old, &old.replace("out/a.", "out/b.")),
+        ["R003 S [b] the sink `b` now writes to `out/b.jsonl` instead of `out/a.jsonl`"]
+    );
+}

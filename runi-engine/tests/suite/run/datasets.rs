@@ -321,6 +321,32 @@ fn a_table_is_only_emptied_on_request() {
 }
 
 #[test]
+fn a_file_is_not_emptied_because_all_rows_were_quarantined() {
+    let file = r#"@sink(type=csv, path="out/copy.csv")"#;
+    let quarantine = r#"@sink(type=json, path="out/invalid.jsonl", on=invalid)"#;
+    let query = "@step(name=Sorted)\n    @do select id from src order by id";
+
+    for lines in [
+        [ONE_FILE, file, quarantine].as_slice(),
+        [ONE_FILE, query, file, quarantine].as_slice(),
+    ] {
+        let fixture = fixture(ITEM, lines);
+        for input in ["id\nx\n", "id\n1\n", "id\n", "id\ny\n", "id\n1\nx\n"] {
+            fixture.write("in/a.csv", input);
+            load(&fixture).succeeds();
+        }
+
+        fixture.write("in/a.csv", "id\nx\n2,3\n");
+        load(&fixture).fails("E0842", &["were quarantined", "`allow_empty=true`"]);
+        assert_eq!(fixture.text("out/copy.csv"), "id\n1\n");
+
+        fixture.replace(FEATURE, "copy.csv\"", "copy.csv\", allow_empty=true");
+        load(&fixture).succeeds();
+        assert_eq!(fixture.text("out/copy.csv"), "id\n");
+    }
+}
+
+#[test]
 fn force_neither_duplicates_rows_nor_ignores_checkpoints() {
     for source in [ONE_FILE, NEW_FILES, NEW_ROWS, STREAM] {
         let fixture = fixture(ITEM, &[source, &table("dst", "mode=append")]);

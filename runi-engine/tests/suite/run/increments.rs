@@ -523,6 +523,27 @@ fn an_update_that_its_source_rejects_leaves_the_old_version() {
 }
 
 #[test]
+fn ordered_versions_in_several_files_are_not_quarantined() {
+    let version = |at: i64| {
+        let record = json!({
+            "id": 1, "at": at, "state": "open", "amount": at, "tags": [], "day": null,
+        });
+        record.to_string() + "\n"
+    };
+
+    for source in [ORDERS, EVENTS] {
+        let fixture = workspace(&[source], &[], MERGE);
+        fixture.write("in/1.jsonl", version(10));
+        fixture.write("in/2.jsonl", version(30) + &version(25));
+        fixture.write("in/3.jsonl", version(20));
+
+        // Separate runs would also quarantine the duplicate within the second file.
+        assert_eq!(fixture.run(1).rows_quarantined(), 1, "{source}");
+        assert_eq!(column(&fixture, "amount"), ["30", "5"], "{source}");
+    }
+}
+
+#[test]
 fn a_group_that_loses_all_rows_is_deleted() {
     let source = r#"@source(type=json, path="in/1.jsonl", contract=Event) as src"#;
     let fixture = workspace(&[source], &[TAGS], "mode=replace, by=id");

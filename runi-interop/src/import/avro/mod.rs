@@ -322,11 +322,11 @@ impl<'v> AvroReader<'v> {
         let name = text(object, "name").unwrap_or_default();
         let at = format!("{record}.{name}");
         let field_type = self.field_type(object.get("type").unwrap_or(&NOTHING), space, &at)?;
-        let mut field = Field::new(name, field_type.ty);
-        if !field_type.nullable {
-            field.rules.required = Some(None);
+        let is_never_null = !field_type.nullable;
+        let mut field = field_type.into_field(name);
+        if object.contains_key("default") {
+            field.rules.required = None;
         }
-        field.rules.format = field_type.format.map(|format| (format.to_owned(), None));
         field.description = crate::text::one_line(text(object, "doc").unwrap_or_default());
 
         match object.get("default") {
@@ -374,6 +374,12 @@ impl<'v> AvroReader<'v> {
             }
         }
 
+        if is_never_null && !field.is_required() {
+            self.add_loss(
+                &at,
+                "the field can be null, because rows of earlier schemas may lack it",
+            );
+        }
         Ok((field, aliases))
     }
 }

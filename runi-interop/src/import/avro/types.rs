@@ -3,6 +3,7 @@
 use super::{AvroObject, AvroReader, FORMAT, NOTHING, full_name, text};
 use crate::error::ImportError;
 use crate::import::{FieldType, MAX_DEPTH, MAX_FIELDS};
+use runi_model::contract::PathSegment;
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::Value;
 
@@ -128,6 +129,7 @@ impl<'v> AvroReader<'v> {
             );
         }
 
+        let mut nested = Vec::new();
         let ty = match kind {
             "record" | "error" => return self.record(object, space, at),
             "enum" => {
@@ -163,9 +165,8 @@ impl<'v> AvroReader<'v> {
                     space,
                     &format!("{at}[]"),
                 )?;
-                self.report_nested_loss(&items, &format!("{at}[]"));
                 self.report_unknown_attributes(object, &["items", "default"], at);
-                DataType::List(Box::new(items.ty))
+                DataType::List(Box::new(items.nest(&PathSegment::Elements, &mut nested)))
             }
             "map" => {
                 let values = self.field_type(
@@ -173,9 +174,9 @@ impl<'v> AvroReader<'v> {
                     space,
                     &format!("{at}{{}}"),
                 )?;
-                self.report_nested_loss(&values, &format!("{at}{{}}"));
                 self.report_unknown_attributes(object, &["values", "default"], at);
-                DataType::Map(Box::new(DataType::String), Box::new(values.ty))
+                let values = values.nest(&PathSegment::Elements, &mut nested);
+                DataType::Map(Box::new(DataType::String), Box::new(values))
             }
             name => {
                 let field_type = self.named_type(name, space, at)?;
@@ -190,23 +191,10 @@ impl<'v> AvroReader<'v> {
             }
         };
 
-        Ok(FieldType::required(ty))
-    }
-
-    /// Reports what a nested value loses, since contracts keep only its type.
-    fn report_nested_loss(&mut self, field_type: &FieldType, at: &str) {
-        if !field_type.nullable {
-            self.add_loss(
-                at,
-                "the value is never null, but contracts cannot require nested values",
-            );
-        }
-        if let Some(format) = field_type.format {
-            self.add_loss(
-                at,
-                format!("the format `{format}` is dropped: nested values keep only their type"),
-            );
-        }
+        Ok(FieldType {
+            nested,
+            ..FieldType::required(ty)
+        })
     }
 
     fn report_unknown_attributes(&mut self, object: &AvroObject, known: &[&str], at: &str) {
@@ -236,7 +224,7 @@ impl<'v> AvroReader<'v> {
 
         self.report_unknown_attributes(object, &["fields"], at);
         self.open.push(full);
-        let mut parts = Vec::new();
+        let (mut parts, mut nested) = (Vec::new(), Vec::new());
         for field in object
             .get("fields")
             .and_then(Value::as_array)
@@ -246,8 +234,8 @@ impl<'v> AvroReader<'v> {
         {
             let name = text(field, "name").unwrap_or_default();
             let at = format!("{at}.{name}");
-            let field_type = self.field_type(field.get("type").unwrap_or(&NOTHING), &space, &at)?;
-            self.report_nested_loss(&field_type, &at);
+            let mut member = self.field_type(field.get("type").unwrap_or(&NOTHING), &space, &at)?;
+            member.nullable |= field.contains_key("default");
             for key in field
                 .keys()
                 .filter(|key| !matches!(key.as_str(), "name" | "type"))
@@ -255,11 +243,13 @@ impl<'v> AvroReader<'v> {
                 if !(key == "default" && field.get(key) == Some(&Value::Null)) {
                     self.add_loss(
                         &at,
-                        format!("`{key}` is dropped: nested fields keep only their name and type"),
+                        format!("`{key}` is dropped: nested fields keep only their type and rules"),
                     );
                 }
             }
-            parts.push((name.to_owned(), field_type.ty));
+
+            let segment = PathSegment::Member(name.to_owned());
+            parts.push((name.to_owned(), member.nest(&segment, &mut nested)));
         }
         self.open.pop();
 
@@ -267,7 +257,10 @@ impl<'v> AvroReader<'v> {
             self.add_loss(at, "a record without fields is read as `string`");
             return Ok(FieldType::required(DataType::String));
         }
-        Ok(FieldType::required(DataType::Struct(parts)))
+        Ok(FieldType {
+            nested,
+            ..FieldType::required(DataType::Struct(parts))
+        })
     }
 
     fn logical(

@@ -5,8 +5,9 @@ use super::members::CandidateMember;
 use super::resolve::TypeResolver;
 use super::{DeclKind, SourceType, StructMember, bounds};
 use crate::import::MAX_DEPTH;
+use crate::import::nested::{below, take_nested_tags};
 use runi_lang::syntax::write;
-use runi_model::contract::{Field, FieldPath, FieldRules, NestedField, PathSegment, Sensitivity};
+use runi_model::contract::{Field, NestedField, PathSegment};
 use runi_model::types::DataType;
 
 /// A column, and all tags of its member.
@@ -309,36 +310,6 @@ impl<'a> TypeResolver<'a> {
         resolved.ty = DataType::Struct(parts);
         Some(resolved)
     }
-}
-
-/// The tags of a member and of the fields inside it, with paths that start at the member.
-fn take_nested_tags(member: &mut Field) -> Vec<NestedField> {
-    let inner = std::mem::take(&mut member.rules.nested);
-    let own = NestedField {
-        path: FieldPath::default(),
-        rules: FieldRules {
-            unique: None,
-            enumeration: None,
-            conversion: None,
-            ..member.rules.clone()
-        },
-        sensitivity: Sensitivity {
-            mask: None,
-            ..member.sensitivity.clone()
-        },
-        description: member.description.clone(),
-    };
-
-    let own = (own != NestedField::default()).then_some(own);
-    own.into_iter().chain(inner).collect()
-}
-
-/// Moves nested fields one level down.
-fn below(segment: &PathSegment, fields: Vec<NestedField>) -> impl Iterator<Item = NestedField> {
-    fields.into_iter().map(|mut field| {
-        field.path.0.insert(0, segment.clone());
-        field
-    })
 }
 
 /// The tags of a member that apply only to columns.

@@ -35,6 +35,7 @@ pub(super) fn contract(
             depth: depth + 1,
             max_types: MAX_PARTS,
             is_truncated: false,
+            nested: Vec::new(),
         };
         import.contract(at, name)?;
         if import.parts > MAX_PARTS {
@@ -53,6 +54,7 @@ pub(super) fn contract(
         depth,
         max_types: usize::MAX,
         is_truncated: false,
+        nested: Vec::new(),
     }
     .contract(at, name)
 }
@@ -235,7 +237,7 @@ impl<'f> SchemaReader<'_, 'f> {
         }
     }
 
-    fn required(&mut self, merged: &mut MergedSchema<'f>) -> BTreeSet<String> {
+    pub(super) fn required(&mut self, merged: &mut MergedSchema<'f>) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for at in merged.read_all("required") {
             match &at.node.kind {
@@ -287,6 +289,7 @@ impl<'f> SchemaReader<'_, 'f> {
         merged.read_all("nullable");
 
         draft.field.ty = self.convert_type(&mut merged, at, position);
+        draft.field.rules.nested = std::mem::take(&mut self.nested);
         self.rules(&mut merged, draft, position.path);
         nullable
     }

@@ -4,14 +4,19 @@ use super::MAX_PARTS;
 use super::alternatives::unify;
 use super::files::SchemaRef;
 use super::merged::MergedSchema;
+use super::nulls::accepts_null;
+use super::rules::FieldDraft;
 use super::types::{SchemaAncestors, SchemaPosition, SchemaReader};
 use crate::document::{DocumentNode, DocumentValue};
+use crate::import::nested::{below, take_nested_tags};
 use crate::text;
+use runi_model::contract::PathSegment;
 use runi_model::types::DataType;
 use std::collections::HashMap;
 
 impl<'f> SchemaReader<'_, 'f> {
-    /// The type of a nested value. All other keywords are reported as losses.
+    /// The type of one of several schemas that a value may have. Its rules do not apply to all values,
+    /// so they are reported as losses.
     pub(super) fn nested_type(
         &mut self,
         schemas: &[SchemaRef<'f>],
@@ -19,17 +24,55 @@ impl<'f> SchemaReader<'_, 'f> {
     ) -> DataType {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
-        let ty = self.convert_type(&mut merged, at, position);
 
-        let dropped = dropped_keywords(&merged, position.path);
+        let known = self.nested.len();
+        let ty = self.convert_type(&mut merged, at, position);
+        let inner = self.nested.split_off(known);
+
+        let mut dropped = dropped_keywords(&merged, position.path);
+        dropped.extend(inner.iter().map(|it| format!("the rules of `{}`", it.path)));
         if !dropped.is_empty() {
             let message = format!(
-                "nested fields keep only their name and type; dropped: {}",
+                "an alternative keeps only its type; dropped: {}",
                 dropped.join(", ")
             );
             self.add_loss(at, position.path, message);
         }
         ty
+    }
+
+    /// The type of the values at `segment` of the type that is being read. Keeps the rules that a
+    /// nested field can have, and reports the other keywords as losses.
+    fn nested_field(
+        &mut self,
+        schemas: &[SchemaRef<'f>],
+        position: SchemaPosition<'_, 'f>,
+        segment: &PathSegment,
+        is_required: bool,
+    ) -> DataType {
+        let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
+        let at = schemas.first().copied().unwrap_or(self.files.root());
+        let mut draft = FieldDraft::new(position.path);
+        if is_required && !accepts_null(self.files, &merged) {
+            draft.field.rules.required = Some(None);
+        }
+        merged.read_all("nullable");
+
+        let known = self.nested.len();
+        draft.field.ty = self.convert_type(&mut merged, at, position);
+        draft.field.rules.nested = self.nested.split_off(known);
+        self.value_rules(&mut merged, &mut draft, position.path);
+        self.nested
+            .extend(below(segment, take_nested_tags(&mut draft.field)));
+
+        // A row rule cannot address nested values.
+        let mut dropped = dropped_keywords(&merged, position.path);
+        dropped.extend(draft.rules.iter().map(|rule| format!("\"{}\"", rule.title)));
+        if !dropped.is_empty() {
+            let message = format!("dropped from the nested field: {}", dropped.join(", "));
+            self.add_loss(at, position.path, message);
+        }
+        draft.field.ty
     }
 
     /// The type that can hold the values of each of these schemas, or else `string`.
@@ -100,6 +143,7 @@ impl<'f> SchemaReader<'_, 'f> {
             layers: &layers,
             outer: position.ancestors,
         };
+        let mut required = self.required(merged);
         let mut parts: Vec<(String, DataType)> = Vec::new();
         for (name, schemas) in properties {
             let path = format!("{}.{name}", position.path);
@@ -112,15 +156,20 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 continue;
             }
-            let ty = self.nested_type(
-                &schemas,
-                SchemaPosition {
-                    path: &path,
-                    depth: position.depth + 1,
-                    ancestors: Some(&ancestors),
-                },
-            );
+
+            let inside = SchemaPosition {
+                path: &path,
+                depth: position.depth + 1,
+                ancestors: Some(&ancestors),
+            };
+            let segment = PathSegment::Member(part_name.clone());
+            let ty = self.nested_field(&schemas, inside, &segment, required.remove(name));
             parts.push((part_name, ty));
+        }
+
+        for name in required {
+            let message = format!("`{name}` is required, but is not a property; it is not checked");
+            self.add_loss(at, position.path, message);
         }
 
         if !parts.is_empty() {
@@ -163,7 +212,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .filter(|at| at.node.entries().is_some_and(|e| !e.is_empty()))
             .collect();
         if !others.is_empty() {
-            return self.nested_type(&others, position);
+            return self.nested_field(&others, position, &PathSegment::Elements, true);
         }
 
         if let Some((here, entries)) = merged
@@ -240,7 +289,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 return DataType::List(Box::new(DataType::String));
             }
-            let item = self.nested_type(&items, position);
+            let item = self.nested_field(&items, position, &PathSegment::Elements, true);
             return DataType::List(Box::new(item));
         }
 

@@ -43,21 +43,20 @@ impl FieldDraft {
 }
 
 impl<'f> SchemaReader<'_, 'f> {
-    /// Reads all keywords other than the type, and reports those that contracts cannot express.
-    pub(super) fn rules(
+    /// Reads the keywords that restrict the values of a type.
+    pub(super) fn value_rules(
         &mut self,
         merged: &mut MergedSchema<'f>,
         draft: &mut FieldDraft,
         path: &str,
     ) {
-        let ty = draft.field.ty.clone();
-        if ty.is_textual() {
+        if draft.field.ty.is_textual() {
             self.texts(merged, draft, path);
         }
-        if ty.is_numeric() {
+        if draft.field.ty.is_numeric() {
             self.numbers(merged, draft, path);
         }
-        if matches!(ty, DataType::List(_)) {
+        if matches!(draft.field.ty, DataType::List(_)) {
             self.items(merged, draft, path);
         }
 
@@ -72,6 +71,17 @@ impl<'f> SchemaReader<'_, 'f> {
                 ),
             }
         }
+    }
+
+    /// Reads all keywords other than the type, and reports those that contracts cannot express.
+    pub(super) fn rules(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        draft: &mut FieldDraft,
+        path: &str,
+    ) {
+        let ty = draft.field.ty.clone();
+        self.value_rules(merged, draft, path);
 
         self.prose(merged, draft, path);
         if let Some(at) = merged.read_first("default").filter(|at| !at.node.is_null()) {

@@ -7,6 +7,7 @@ use super::nested::lacks_property;
 use super::scalars::{integer, number};
 use super::{MAX_ANCESTORS, PREFIX};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
+use runi_model::contract::NestedField;
 use runi_model::types::DataType;
 
 /// The import of one contract.
@@ -21,6 +22,8 @@ pub(super) struct SchemaReader<'r, 'f> {
     pub(super) max_types: usize,
     /// Whether a type was nested more deeply than `depth`.
     pub(super) is_truncated: bool,
+    /// The rules inside the type that is being read, with paths that start at it.
+    pub(super) nested: Vec<NestedField>,
 }
 
 /// The position of a type in a schema: its path, its depth and its enclosing schemas.

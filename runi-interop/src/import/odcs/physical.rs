@@ -1,22 +1,29 @@
 //! Converts types: `logicalType` with its options, and `physicalType`, which differs from server to
 //! server.
 
+use super::property::options as read_options;
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
+use crate::import::nested::{below, take_nested_tags};
 use crate::text;
+use runi_model::contract::{Field, NestedField, PathSegment};
 use runi_model::text::quoted;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a property or an item. An unknown type becomes `string`, which is reported as a
-/// loss.
-pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
+/// loss. `inner` gets the rules of the values inside it.
+pub(super) fn data_type(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    inner: &mut Vec<NestedField>,
+) -> DataType {
     let logical = property.text(reader, "logicalType");
     let physical = property.text(reader, "physicalType").unwrap_or_default();
     let own = runi_lang::lower::parse_type(&physical);
     if let (Some(own), Some(logical)) = (&own, &logical)
         && self::logical(own) == logical.as_str()
     {
-        // `physicalType` already contains the nested types. Everything else about them is lost.
-        report_nested_losses(reader, property);
+        // `physicalType` already contains the nested types.
+        inner.extend(rules_of_known_parts(reader, property, own));
         return own.clone();
     }
 
@@ -72,19 +79,9 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObjec
             option("defaultTimezone"),
         ),
         "time" => DataType::Time,
-        "object" => structure(reader, property),
-        "array" => match property.object(reader, "items") {
-            Some(item) => DataType::List(Box::new(nested(reader, item))),
-            None => {
-                reader.add_loss(
-                    &property.at,
-                    property.node,
-                    "the array has no item type; it is read as `list<string>`",
-                );
-                DataType::List(Box::new(DataType::String))
-            }
-        },
-        "map" => map(reader, property),
+        "object" => structure(reader, property, inner),
+        "array" => list(reader, property, inner),
+        "map" => map(reader, property, inner),
         "vector" => {
             reader.add_loss(
                 &property.at,
@@ -182,7 +179,29 @@ fn timestamp(foreign: Option<DataType>, zoned: Option<&str>, zone: Option<String
     }
 }
 
-fn structure(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
+fn list(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    inner: &mut Vec<NestedField>,
+) -> DataType {
+    let Some(item) = property.object(reader, "items") else {
+        reader.add_loss(
+            &property.at,
+            property.node,
+            "the array has no item type; it is read as `list<string>`",
+        );
+        return DataType::List(Box::new(DataType::String));
+    };
+
+    let item = nested(reader, item, Some(&PathSegment::Elements), inner);
+    DataType::List(Box::new(item))
+}
+
+fn structure(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    inner: &mut Vec<NestedField>,
+) -> DataType {
     let mut parts: Vec<(String, DataType)> = Vec::new();
     for mut part in property.objects(reader, "properties") {
         let name = part
@@ -201,7 +220,8 @@ fn structure(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> D
             );
             continue;
         }
-        let ty = nested(reader, part);
+        let segment = PathSegment::Member(name.clone());
+        let ty = nested(reader, part, Some(&segment), inner);
         parts.push((name, ty));
     }
 
@@ -216,67 +236,115 @@ fn structure(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> D
     DataType::Struct(parts)
 }
 
-fn map(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
+fn map(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    inner: &mut Vec<NestedField>,
+) -> DataType {
     let mut definition = property.object(reader, "map");
-    let mut side =
-        |key: &'static str| match definition.as_mut().and_then(|map| map.object(reader, key)) {
-            Some(object) => Box::new(nested(reader, object)),
-            None => {
-                reader.add_loss(
-                    &property.at,
-                    property.node,
-                    format!("the map has no type for its {key}s; they are read as `string`"),
-                );
-                Box::new(DataType::String)
-            }
-        };
-    DataType::Map(side("key"), side("value"))
-}
-
-/// The type of a nested property. Everything else about it is lost, since only top-level fields
-/// have rules.
-fn nested(reader: &mut DocumentReader, mut property: TrackedObject<'_>) -> DataType {
-    let ty = data_type(reader, &mut property);
-    part_losses(reader, &mut property);
-    ty
-}
-
-/// Reports the losses below a property whose whole type is already known.
-fn report_nested_losses(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
-    let mut below = property.objects(reader, "properties");
-    below.extend(property.object(reader, "items"));
-    if let Some(mut map) = property.object(reader, "map") {
-        for key in ["key", "value"] {
-            below.extend(map.object(reader, key));
+    let mut side = |key: &'static str, segment: Option<&PathSegment>| match definition
+        .as_mut()
+        .and_then(|map| map.object(reader, key))
+    {
+        Some(object) => Box::new(nested(reader, object, segment, inner)),
+        None => {
+            reader.add_loss(
+                &property.at,
+                property.node,
+                format!("the map has no type for its {key}s; they are read as `string`"),
+            );
+            Box::new(DataType::String)
         }
+    };
+    DataType::Map(
+        side("key", None),
+        side("value", Some(&PathSegment::Elements)),
+    )
+}
+
+/// The type of a nested property. Its rules are added to `outer`, below `segment`.
+fn nested(
+    reader: &mut DocumentReader,
+    mut property: TrackedObject<'_>,
+    segment: Option<&PathSegment>,
+    outer: &mut Vec<NestedField>,
+) -> DataType {
+    let mut inner = Vec::new();
+    let mut field = Field::new("", data_type(reader, &mut property, &mut inner));
+    field.rules.nested = inner;
+
+    outer.extend(part_rules(reader, &mut property, &mut field, segment));
+    field.ty
+}
+
+/// The rules below a property whose whole type is already known.
+fn rules_of_known_parts(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    ty: &DataType,
+) -> Vec<NestedField> {
+    let mut parts = Vec::new();
+    for mut member in property.objects(reader, "properties") {
+        let name = member.text(reader, "name");
+        let segment = name.map(|name| PathSegment::Member(text::field_name(&name)));
+        parts.push((member, segment));
     }
-    for mut part in below {
+    let elements = |part| (part, Some(PathSegment::Elements));
+    parts.extend(property.object(reader, "items").map(elements));
+    if let Some(mut map) = property.object(reader, "map") {
+        parts.extend(map.object(reader, "key").map(|key| (key, None)));
+        parts.extend(map.object(reader, "value").map(elements));
+    }
+
+    let mut rules = Vec::new();
+    for (mut part, segment) in parts {
         part.text(reader, "logicalType");
         part.text(reader, "physicalType");
-        self::report_nested_losses(reader, &mut part);
-        part_losses(reader, &mut part);
+        let selected = segment.as_ref().and_then(|segment| segment.select(ty));
+
+        let mut field = Field::new("", selected.cloned().unwrap_or(DataType::Unknown));
+        field.rules.nested = rules_of_known_parts(reader, &mut part, &field.ty);
+        let segment = selected.and(segment.as_ref());
+        rules.extend(part_rules(reader, &mut part, &mut field, segment));
     }
+    rules
 }
 
-fn part_losses(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
-    const OF_TYPES: [&str; 3] = ["format", "timezone", "defaultTimezone"];
+/// Reads the rules of a nested property, and reports what a nested field cannot have. Without a
+/// `segment`, as for the keys of a map, no path leads to the values, so all rules are lost.
+fn part_rules(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    field: &mut Field,
+    segment: Option<&PathSegment>,
+) -> Vec<NestedField> {
     property.text(reader, "name");
-    let options = property
-        .node("logicalTypeOptions")
-        .and_then(DocumentNode::entries);
-    let mut dropped: Vec<&str> = options
-        .into_iter()
-        .flat_map(|options| options.iter().map(|(key, _)| key))
-        .collect();
-    dropped.retain(|key| !OF_TYPES.contains(key));
-    dropped.extend(property.unread().into_iter().map(|(key, _)| key));
+    if property.flag(reader, "required") == Some(true) {
+        field.rules.required = Some(None);
+    }
+    let mut row_rules = Vec::new();
+    read_options(reader, property, field, &mut row_rules);
+    let rules = take_nested_tags(field);
+
+    let mut dropped: Vec<&str> = property.unread().into_iter().map(|(key, _)| key).collect();
+    if !row_rules.is_empty() {
+        dropped.push("logicalTypeOptions");
+    }
     if !dropped.is_empty() {
-        let list = quoted(dropped.iter());
-        reader.add_loss(
-            &property.at,
-            property.node,
-            format!("nested fields keep only their name and type; dropped: {list}"),
-        );
+        let message = format!("dropped from the nested field: {}", quoted(dropped.iter()));
+        reader.add_loss(&property.at, property.node, message);
+    }
+
+    match segment {
+        Some(segment) => below(segment, rules).collect(),
+        None => {
+            if !rules.is_empty() {
+                let message =
+                    "the rules are dropped: no path of a nested field leads to the values";
+                reader.add_loss(&property.at, property.node, message);
+            }
+            Vec::new()
+        }
     }
 }
 

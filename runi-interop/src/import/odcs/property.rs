@@ -34,8 +34,11 @@ pub(super) fn property(
         return;
     }
 
-    let ty = physical::data_type(reader, &mut property);
+    let mut nested = Vec::new();
+    let ty = physical::data_type(reader, &mut property, &mut nested);
     let mut field = Field::new(&name, ty);
+    field.rules.nested = nested;
+
     let business = property
         .text(reader, "businessName")
         .filter(|business| *business != written);
@@ -142,7 +145,7 @@ fn classification(
 }
 
 /// `logicalTypeOptions`: bounds, lengths, patterns, formats.
-fn options(
+pub(super) fn options(
     reader: &mut DocumentReader,
     property: &mut TrackedObject<'_>,
     field: &mut Field,

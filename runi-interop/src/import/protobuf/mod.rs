@@ -1,9 +1,9 @@
 //! Imports Protocol Buffers.
 //!
 //! `protox` compiles the text and the files that it imports, without `protoc`. Each message that no
-//! other message uses becomes a contract. A proto3 field without `optional` always has a value, so
-//! it is required. If the value was not sent, readers see zero, an empty string or the first value
-//! of the enum, so that is the default.
+//! other message uses becomes a contract. If a proto3 field without `optional` was not sent,
+//! readers see zero, an empty string or the first value of the enum, so that is its default. It is not
+//! required, because messages of earlier schemas lack it.
 //!
 //! See the [Protobuf language guide](https://protobuf.dev/programming-guides/proto3/).
 
@@ -23,7 +23,7 @@ use prost_reflect::{
     Value,
 };
 use protox::Compiler;
-use runi_model::contract::{Contract, ContractRule, Field, OnFail};
+use runi_model::contract::{Contract, ContractRule, Field, NestedField, OnFail, PathSegment};
 use runi_model::diagnostics::nearest;
 use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
@@ -310,15 +310,11 @@ impl ProtobufReader {
     fn field(&mut self, descriptor: &FieldDescriptor) -> Result<Field, ImportError> {
         let at = descriptor.full_name().to_owned();
         let field_type = self.field_type(descriptor, &at)?;
-        let mut field = Field::new(descriptor.name(), field_type.ty);
-        field.description = text::one_line(self.comment(descriptor.path()));
-        field.rules.format = field_type.format.map(|format| (format.to_owned(), None));
-
         let many = descriptor.is_list() || descriptor.is_map();
         let implied = !descriptor.supports_presence() && !many && !field_type.nullable;
-        if implied || descriptor.cardinality() == Cardinality::Required && !field_type.nullable {
-            field.rules.required = Some(None);
-        }
+
+        let mut field = with_presence(field_type, descriptor).into_field(descriptor.name());
+        field.description = text::one_line(self.comment(descriptor.path()));
         // The enums of proto3 are open: readers must expect values that the schema does not list
         // yet.
         if field.ty.has_enum() && descriptor.parent_file().syntax() == Syntax::Proto3 {
@@ -378,21 +374,22 @@ impl ProtobufReader {
         {
             let key = self.value_type(&entry.map_entry_key_field(), at)?;
             let value = self.value_type(&entry.map_entry_value_field(), at)?;
-            return Ok(FieldType::required(DataType::Map(
-                Box::new(key.ty),
-                Box::new(value.ty),
-            )));
+            let mut nested = Vec::new();
+            let value = element(value, &mut nested);
+            return Ok(FieldType {
+                nested,
+                ..FieldType::required(DataType::Map(Box::new(key.ty), Box::new(value)))
+            });
         }
 
         let field_type = self.value_type(field, at)?;
         if field.is_list() {
-            if let Some(format) = field_type.format {
-                self.add_loss(
-                    at,
-                    format!("the format `{format}` is dropped: list items keep only their type"),
-                );
-            }
-            return Ok(FieldType::required(DataType::List(Box::new(field_type.ty))));
+            let mut nested = Vec::new();
+            let item = element(field_type, &mut nested);
+            return Ok(FieldType {
+                nested,
+                ..FieldType::required(DataType::List(Box::new(item)))
+            });
         }
         Ok(field_type)
     }
@@ -456,9 +453,8 @@ impl ProtobufReader {
                 format!("{what} is read as a `string` that contains JSON"),
             );
             FieldType {
-                ty: DataType::String,
-                nullable: true,
                 format: Some("json"),
+                ..FieldType::nullable(DataType::String)
             }
         };
 
@@ -501,38 +497,58 @@ impl ProtobufReader {
                 ..json(self, &format!("the recursive message `{full}`"))
             },
             _ if message.fields().len() == 0 => json(self, &format!("the empty message `{full}`")),
-            _ => {
-                self.open.push(full.to_owned());
-                let mut parts = Vec::new();
-                let mut has_required_parts = false;
-                for field in fields_in_order(message) {
-                    let at = format!("{at}.{}", field.name());
-                    if self.leaves_out(&field, &at) {
-                        continue;
-                    }
-                    let field_type = self.field_type(&field, &at)?;
-                    has_required_parts |=
-                        !field.supports_presence() && !field.is_list() && !field.is_map();
-                    parts.push((field.name().to_owned(), field_type.ty));
-                }
-                self.open.pop();
-
-                if has_required_parts {
-                    self.add_loss(
-                        at,
-                        "`required` is dropped for nested fields; all of them can be null",
-                    );
-                }
-                if message.oneofs().any(|choice| !choice.is_synthetic()) {
-                    self.add_loss(
-                        at,
-                        "`oneof` is dropped: contracts cannot express it for nested fields",
-                    );
-                }
-                FieldType::nullable(DataType::Struct(parts))
-            }
+            _ => self.struct_type(message, at)?,
         })
     }
+
+    fn struct_type(
+        &mut self,
+        message: &MessageDescriptor,
+        at: &str,
+    ) -> Result<FieldType, ImportError> {
+        self.open.push(message.full_name().to_owned());
+        let (mut parts, mut nested) = (Vec::new(), Vec::new());
+        let mut has_defaults = false;
+        for field in fields_in_order(message) {
+            let at = format!("{at}.{}", field.name());
+            if self.leaves_out(&field, &at) {
+                continue;
+            }
+
+            let member = with_presence(self.field_type(&field, &at)?, &field);
+            has_defaults |= !field.supports_presence() && !field.is_list() && !field.is_map();
+            let segment = PathSegment::Member(field.name().to_owned());
+            parts.push((field.name().to_owned(), member.nest(&segment, &mut nested)));
+        }
+        self.open.pop();
+
+        if has_defaults {
+            self.add_loss(at, "the defaults of nested fields are dropped");
+        }
+        if message.oneofs().any(|choice| !choice.is_synthetic()) {
+            self.add_loss(
+                at,
+                "`oneof` is dropped: contracts cannot express it for nested fields",
+            );
+        }
+        Ok(FieldType {
+            nested,
+            ..FieldType::nullable(DataType::Struct(parts))
+        })
+    }
+}
+
+/// Makes a type nullable unless its field is `required`, as in proto2.
+fn with_presence(mut field_type: FieldType, field: &FieldDescriptor) -> FieldType {
+    field_type.nullable |= field.cardinality() != Cardinality::Required;
+    field_type
+}
+
+/// The type of the items of a list, or of the values of a map. Adds their rules to `outer`.
+fn element(mut item: FieldType, outer: &mut Vec<NestedField>) -> DataType {
+    // No schema can allow null here, so a rule against it would only add noise.
+    item.nullable = true;
+    item.nest(&PathSegment::Elements, outer)
 }
 
 /// Whether a message has no fields, or only empty messages. `google.protobuf.Empty` does not count,

@@ -4,7 +4,7 @@ use super::{SampleStatistics, SampledColumn, json, value};
 use crate::import::{ImportInput, ImportOptions, key};
 use crate::loss::{ImportNote, ImportedContracts};
 use runi_model::contract::{Contract, Field};
-use runi_model::text::quoted;
+use runi_model::text::{plural, quoted};
 use runi_model::types::DataType;
 use std::collections::HashMap;
 
@@ -110,8 +110,12 @@ fn sample_remarks(sample: &SampleStatistics, nulls: &[String], source: &str) -> 
         format!("all {rows} rows")
     };
     let file = source.rsplit('/').next().unwrap_or(source);
+    let files = match sample.other_files {
+        0 => format!("`{file}`"),
+        others => format!("`{file}` and {}", plural(others, "other file")),
+    };
     let mut remarks = vec![format!(
-        "guessed from {read} of `{file}`; other data can differ, so review every line"
+        "guessed from {read} of {files}; other data can differ, so review every line"
     )];
 
     if rows < MIN_ROWS {

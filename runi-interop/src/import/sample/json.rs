@@ -12,7 +12,7 @@ use runi_model::types::DataType;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const FORMAT: &str = "json";
 /// The longest line that is read, in bytes. A parsed line can need 30 times as much memory.
@@ -31,19 +31,49 @@ pub(super) struct JsonTypes {
     shape: JsonShape,
 }
 
-/// Reads a file line by line.
+/// Reads the file at `path`, and then the `others`.
 pub(super) fn read(
     path: &Path,
+    others: &[PathBuf],
     shape: &FileShape,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
-    let mut lines = BufReader::with_capacity(1 << 20, open_converted(path, shape)?);
     let mut sample = SampleStatistics {
         is_json: true,
         ..SampleStatistics::default()
     };
-    let mut positions: HashMap<String, usize> = HashMap::new();
     let mut nested_keys = MAX_FIELDS;
+
+    read_lines(&mut sample, path, shape, limit, &mut nested_keys)?;
+    for other in others {
+        if sample.is_partial {
+            break;
+        }
+        read_lines(&mut sample, other, shape, limit, &mut nested_keys)?;
+        sample.other_files += 1;
+    }
+
+    if sample.rows == 0 {
+        return Err(ImportError::unreadable(
+            FORMAT,
+            "no line contains a JSON object",
+            Some(1),
+        ));
+    }
+    Ok(sample)
+}
+
+/// Adds the objects of a file to the sample, until it has `limit` rows.
+fn read_lines(
+    sample: &mut SampleStatistics,
+    path: &Path,
+    shape: &FileShape,
+    limit: u64,
+    nested_keys: &mut usize,
+) -> Result<(), ImportError> {
+    let mut lines = BufReader::with_capacity(1 << 20, open_converted(path, shape)?);
+    let names = sample.columns.iter().map(|column| column.name.clone());
+    let mut positions: HashMap<String, usize> = names.zip(0..).collect();
     let mut line = Vec::new();
     let mut number = 0_u32;
 
@@ -97,7 +127,7 @@ pub(super) fn read(
                         }
                     };
                     if let Some(column) = sample.columns.get_mut(at) {
-                        add_value(column, value, &mut nested_keys);
+                        add_value(column, value, nested_keys);
                     }
                 }
                 if sample.rows.is_multiple_of(BATCH_ROWS) {
@@ -108,14 +138,7 @@ pub(super) fn read(
         }
     }
 
-    if sample.rows == 0 {
-        return Err(ImportError::unreadable(
-            FORMAT,
-            "no line contains a JSON object",
-            Some(1),
-        ));
-    }
-    Ok(sample)
+    Ok(())
 }
 
 /// Errors in compressed data belong to the file, all others to the system.

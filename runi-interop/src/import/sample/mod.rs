@@ -30,7 +30,7 @@ use runi_io::{StorageError, canonical};
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::ir::{DataLocation, StorageFormat, ValueNotation};
 use runi_model::types::DataType;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The statistics of one column.
 #[derive(Debug, Default)]
@@ -51,7 +51,9 @@ struct SampleStatistics {
     columns: Vec<SampledColumn>,
     rows: u64,
     malformed: u64,
-    /// Whether only part of the file was read.
+    /// How many files were read after the first.
+    other_files: u64,
+    /// Whether only part of the files was read.
     is_partial: bool,
     is_json: bool,
     /// The contract from the schema of the file, if it has one.
@@ -59,6 +61,18 @@ struct SampleStatistics {
     losses: Vec<ConversionLoss>,
     /// Remarks about the file, for the notes of the import.
     remarks: Vec<String>,
+}
+
+impl SampleStatistics {
+    /// `declared` is the contract from the schema of the source, if it has one.
+    fn new(declared: Option<(Contract, Vec<ConversionLoss>)>) -> Self {
+        let (declared, losses) = declared.unzip();
+        Self {
+            declared,
+            losses: losses.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
 }
 
 /// Reads rows and guesses a contract.
@@ -75,13 +89,14 @@ pub(super) fn import(
     };
 
     let limit = input.options.rows.unwrap_or(u64::MAX);
+    let others = &input.options.other_files;
     let full = path
         .canonicalize()
         .map_err(StorageError::io("read", path))?;
     let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
     let mut sample = match format {
-        ImportFormat::Json => json::read(path, &detected.location.shape, limit)?,
-        _ => read_file(format, &full, &detected, limit)?,
+        ImportFormat::Json => json::read(path, others, &detected.location.shape, limit)?,
+        _ => read_files(format, &full, others, &detected, limit)?,
     };
 
     let arguments = detect::arguments(&detected.location);
@@ -120,8 +135,8 @@ pub(super) fn import_table(
     let spec = SourceSpec::of("sample", &detected.location, None, root);
     let source = connectors.read(&spec, &ReadOptions::default())?;
     let limit = input.options.rows.unwrap_or(u64::MAX);
-    let declared = arrow::from_schema(&source.schema);
-    let sample = read_rows(source, Some(declared), &detected, limit)?;
+    let mut sample = SampleStatistics::new(Some(arrow::from_schema(&source.schema)));
+    read_rows(&mut sample, source, &detected, limit)?;
 
     Ok(guess::guess(sample, &contract_name(&full), input))
 }
@@ -133,10 +148,11 @@ pub(super) fn contract_name(path: &Path) -> String {
     names::contract_name(stem.unwrap_or("sample"))
 }
 
-/// Reads a sample with the readers of the engine.
-fn read_file(
+/// Reads a sample with the readers of the engine. `others` are read in the same way as `full`.
+fn read_files(
     format: ImportFormat,
     full: &Path,
+    others: &[PathBuf],
     detected: &DetectedFormat,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
@@ -151,45 +167,62 @@ fn read_file(
     let contract = declared
         .as_ref()
         .map(|(contract, _)| without_rules(contract));
-    let root = full.parent().unwrap_or(full);
-    let spec = SourceSpec::of(
-        "sample",
-        &detected.location,
-        contract.as_ref().or(detected.columns.as_ref()),
-        root,
-    );
-    let source = open_files(&spec, list_files(&spec)?, &ReadOptions::default())?;
-    read_rows(source, declared, detected, limit)
+    let columns = contract.as_ref().or(detected.columns.as_ref());
+    let open = |file: &Path| {
+        let location = DataLocation {
+            path: file.to_string_lossy().into_owned(),
+            ..detected.location.clone()
+        };
+        let spec = SourceSpec::of("sample", &location, columns, file.parent().unwrap_or(file));
+        open_files(&spec, list_files(&spec)?, &ReadOptions::default())
+    };
+
+    let mut sample = SampleStatistics::new(declared);
+    read_rows(&mut sample, open(full)?, detected, limit)?;
+    for other in others {
+        if sample.is_partial {
+            break;
+        }
+
+        let other = other
+            .canonicalize()
+            .map_err(StorageError::io("read", other))?;
+        read_rows(&mut sample, open(&other)?, detected, limit)?;
+        sample.other_files += 1;
+    }
+    Ok(sample)
 }
 
-/// `declared` is the contract from the schema of the source, if it has one.
-fn read_rows(
-    source: OpenSource,
-    declared: Option<(Contract, Vec<ConversionLoss>)>,
-    detected: &DetectedFormat,
-    limit: u64,
-) -> Result<SampleStatistics, ImportError> {
-    let (mut sample, location) = (SampleStatistics::default(), &detected.location);
-    let (format, has_schema) = (&location.format, declared.is_some());
-    if let Some((contract, losses)) = declared {
-        (sample.declared, sample.losses) = (Some(contract), losses);
-    }
+/// Adds the columns of `source` that the sample lacks. Returns the index of each one in the sample.
+fn add_columns(
+    sample: &mut SampleStatistics,
+    source: &OpenSource,
+    format: &StorageFormat,
+) -> Result<Vec<usize>, ImportError> {
+    let (fields, has_schema) = (source.schema.fields(), sample.declared.is_some());
+    let known = sample.columns.len();
 
-    if source.schema.fields().len() > MAX_FIELDS {
-        return Err(ImportError::too_large(
-            format.name(),
-            format!("the file has more than {MAX_FIELDS} columns"),
-        ));
-    }
+    let mut positions = Vec::new();
+    for field in fields {
+        let mut earlier = sample.columns.iter().take(known);
+        let found = earlier.position(|column| column.name == *field.name());
+        positions.push(found.unwrap_or(sample.columns.len()));
+        if found.is_none() {
+            let declared =
+                has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
+            sample.columns.push(SampledColumn {
+                name: field.name().clone(),
+                declared,
+                ..SampledColumn::default()
+            });
+        }
 
-    for field in source.schema.fields() {
-        let declared =
-            has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
-        sample.columns.push(SampledColumn {
-            name: field.name().clone(),
-            declared,
-            ..SampledColumn::default()
-        });
+        if sample.columns.len() > MAX_FIELDS {
+            return Err(ImportError::too_large(
+                format.name(),
+                format!("the file has more than {MAX_FIELDS} columns"),
+            ));
+        }
     }
 
     if sample.columns.is_empty() {
@@ -199,16 +232,24 @@ fn read_rows(
             None,
         ));
     }
-    let header: Vec<&str> = sample
-        .columns
-        .iter()
-        .map(|column| column.name.as_str())
-        .collect();
+    let header: Vec<&str> = fields.iter().map(|field| field.name().as_str()).collect();
     if !has_schema && is_row(&header) {
         let message = "the first line looks like a row, but it must have the names of the \
              columns; add them to the file";
         return Err(ImportError::unreadable(format.name(), message, None));
     }
+    Ok(positions)
+}
+
+/// Adds the rows of `source` to the sample, until it has `limit` rows.
+fn read_rows(
+    sample: &mut SampleStatistics,
+    source: OpenSource,
+    detected: &DetectedFormat,
+    limit: u64,
+) -> Result<(), ImportError> {
+    let location = &detected.location;
+    let positions = add_columns(sample, &source, &location.format)?;
 
     let reader = source.reader;
     'read: while let Some(mut piece) = reader.next()? {
@@ -219,14 +260,9 @@ fn read_rows(
             sample.malformed += malformed.len() as u64;
             let left = usize::try_from(limit - sample.rows).unwrap_or(usize::MAX);
             let take = rows.len().min(left);
-            for (at, (column, array)) in sample
-                .columns
-                .iter_mut()
-                .zip(rows.batch.columns())
-                .enumerate()
-            {
+            for (&at, array) in positions.iter().zip(rows.batch.columns()) {
                 add_values(
-                    column,
+                    &mut sample.columns[at],
                     &array.slice(0, take),
                     detected.rewrites.get(at).copied().flatten(),
                     &location.shape.notation,
@@ -241,7 +277,7 @@ fn read_rows(
         }
     }
 
-    Ok(sample)
+    Ok(())
 }
 
 /// Whether the names of the columns are values, which could be personal data. Years can be names,

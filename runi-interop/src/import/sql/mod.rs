@@ -1,12 +1,13 @@
 //! Imports `create table` statements.
 //!
 //! Each table becomes a contract. As in database dumps, keys and comments can follow later, in
-//! `alter table`, `create unique index` and `comment on`. All other statements are reported as
-//! losses, even if they cannot be parsed.
+//! `alter table`, `create unique index` and `comment on`. Migrations that change columns are
+//! applied first. All other statements are reported as losses, even if they cannot be parsed.
 
 mod check;
 mod keys;
 mod maps;
+mod migrations;
 mod statements;
 mod tables;
 mod tokens;
@@ -64,8 +65,8 @@ pub(crate) fn import_text(
         names: UniqueNames::default(),
         references: Vec::new(),
     };
-    let (mut statements, unreadable_table) =
-        statements::statements(text, dialect, &mut reader.losses)?;
+    let (statements, unreadable_table) = statements::statements(text, dialect, &mut reader.losses)?;
+    let mut statements = migrations::apply(statements)?;
 
     // A dump can define a type after the table that uses it.
     for statement in &statements {

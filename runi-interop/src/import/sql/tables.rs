@@ -95,6 +95,11 @@ impl SqlReader {
             });
             field.rules.format = column_type.format.map(|format| (format.to_owned(), None));
         }
+        field.rules.range = column_type.range.map(|(min, max)| ValueRange {
+            min: Some(min.to_string()),
+            max: Some(max.to_string()),
+            ..ValueRange::default()
+        });
         if column_type.required {
             field.rules.required = Some(None);
         }

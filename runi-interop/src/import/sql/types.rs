@@ -16,6 +16,8 @@ use std::collections::HashMap;
 pub(super) struct ColumnType {
     pub(super) ty: DataType,
     pub(super) length: Option<u64>,
+    /// The least and the greatest value, if `ty` is wider.
+    pub(super) range: Option<(i32, i32)>,
     pub(super) format: Option<&'static str>,
     pub(super) required: bool,
     pub(super) losses: Vec<String>,
@@ -26,6 +28,7 @@ impl ColumnType {
         Self {
             ty,
             length: None,
+            range: None,
             format: None,
             required: false,
             losses: Vec::new(),
@@ -78,18 +81,23 @@ impl SqlTypeMapper {
                 length: Some(*length),
                 ..ColumnType::of(DataType::String)
             },
-            Sql::Text | Sql::TinyText | Sql::MediumText | Sql::LongText => {
-                ColumnType::of(DataType::String)
+            Sql::TinyText => ColumnType {
+                length: Some(255),
+                ..ColumnType::of(DataType::String)
+            },
+            Sql::MediumText => {
+                ColumnType::lossy(DataType::String, "the size of `mediumtext` is dropped")
             }
+            Sql::Text | Sql::LongText => ColumnType::of(DataType::String),
             Sql::Uuid => ColumnType {
                 format: Some("uuid"),
                 ..ColumnType::of(DataType::String)
             },
             Sql::JSON | Sql::JSONB => ColumnType::of(DataType::Json),
             Sql::Varbinary(Some(BinaryLength::IntegerLength { length })) => sized(Some(*length)),
-            Sql::Varbinary(_) | Sql::TinyBlob | Sql::MediumBlob | Sql::LongBlob | Sql::Bytea => {
-                ColumnType::of(DataType::Binary)
-            }
+            Sql::TinyBlob => sized(Some(255)),
+            Sql::MediumBlob => sized(Some((1 << 24) - 1)),
+            Sql::Varbinary(_) | Sql::LongBlob | Sql::Bytea => ColumnType::of(DataType::Binary),
             Sql::Binary(length) | Sql::Blob(length) | Sql::Bytes(length) => sized(*length),
             Sql::Numeric(info) | Sql::Decimal(info) | Sql::Dec(info) => self.decimal(info),
             Sql::DecimalUnsigned(info) | Sql::DecUnsigned(info) => unsigned(self.decimal(info)),
@@ -109,6 +117,15 @@ impl SqlTypeMapper {
             Sql::SmallIntUnsigned(_) | Sql::USmallInt | Sql::Int2Unsigned(_) | Sql::UInt16 => {
                 ColumnType::of(DataType::UInt16)
             }
+            // In SQLite, the name of a type does not limit its values.
+            Sql::MediumInt(_) if self.dialect != DdlDialect::Sqlite => ColumnType {
+                range: Some((-(1 << 23), (1 << 23) - 1)),
+                ..ColumnType::of(DataType::Int32)
+            },
+            Sql::MediumIntUnsigned(_) => ColumnType {
+                range: Some((0, (1 << 24) - 1)),
+                ..ColumnType::of(DataType::UInt32)
+            },
             Sql::Int(_) | Sql::Integer(_) | Sql::Int4(_) | Sql::Int32 | Sql::MediumInt(_) => {
                 match self.dialect {
                     // An SQLite integer has 64 bits, whatever it is called.
@@ -119,11 +136,9 @@ impl SqlTypeMapper {
                     _ => ColumnType::of(DataType::Int32),
                 }
             }
-            Sql::IntUnsigned(_)
-            | Sql::IntegerUnsigned(_)
-            | Sql::Int4Unsigned(_)
-            | Sql::UInt32
-            | Sql::MediumIntUnsigned(_) => ColumnType::of(DataType::UInt32),
+            Sql::IntUnsigned(_) | Sql::IntegerUnsigned(_) | Sql::Int4Unsigned(_) | Sql::UInt32 => {
+                ColumnType::of(DataType::UInt32)
+            }
             Sql::BigInt(_) | Sql::Int8(_) | Sql::Int64 | Sql::Signed | Sql::SignedInteger => {
                 ColumnType::of(DataType::Int64)
             }

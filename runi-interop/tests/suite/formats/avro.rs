@@ -125,10 +125,10 @@ fn defaults_of_all_types_are_imported() {
         "{}",
         shown(&new.losses)
     );
-    // Runi does not write defaults into rows, so a source must have these fields.
+    // Rows of the old schema lack these fields, so they are optional.
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
     assert!(
-        changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F002"),
+        changes.len() == 9 && changes.iter().all(|change| change.rule.id == "F001"),
         "{changes:?}"
     );
     // The default of an empty list or map is an Avro default, others become `runi:default`.
@@ -154,6 +154,28 @@ fn defaults_of_all_types_are_imported() {
     );
     assert_eq!(field("words")["runi:default"], r#"'["it''s","b"]'"#);
     assert!(Schema::parse_str(one(&exported)).is_ok());
+}
+
+#[test]
+fn a_new_nested_field_needs_a_default() {
+    let with_members = |more: &str| {
+        let schema = format!(
+            r#"{{"type": "record", "name": "T", "fields": [{{"name": "v", "type":
+                {{"type": "record", "name": "V", "fields": [{{"name": "a", "type": "long"}}{more}]}}}}]}}"#
+        );
+        let mut imported = read(ImportFormat::Avro, schema.as_bytes()).unwrap();
+        imported.contracts.remove(0)
+    };
+
+    for (member, breaks) in [
+        (r#", {"name": "b", "type": "int"}"#, true),
+        (r#", {"name": "b", "type": "int", "default": 0}"#, false),
+    ] {
+        let changes =
+            runi_diff::contract::compare(&with_members(""), &with_members(member), &engine);
+        let is_required = changes.iter().any(|change| change.rule.id == "N001");
+        assert_eq!(is_required, breaks, "{member}: {changes:?}");
+    }
 }
 
 #[test]

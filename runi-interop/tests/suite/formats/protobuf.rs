@@ -131,21 +131,21 @@ fn proto3_fields_default_to_zero() {
     assert_eq!(
         found,
         [
-            (true, Some("0")),
-            (true, Some("''")),
-            (true, Some("''")),
-            (true, Some("false")),
-            (true, Some("0")),
-            (true, Some("'FIRST'")),
+            (false, Some("0")),
+            (false, Some("''")),
+            (false, Some("''")),
+            (false, Some("false")),
+            (false, Some("0")),
+            (false, Some("'FIRST'")),
             (false, None),
             (false, None),
             (false, None)
         ]
     );
-    // Runi does not write defaults into rows, so a source must have the required fields.
+    // Messages of the old schema lack these fields, so they are optional.
     let changes = runi_diff::contract::compare(&old.contracts[0], &new.contracts[0], &engine);
     let rules: Vec<&str> = changes.iter().map(|change| change.rule.id).collect();
-    assert_eq!(rules, [["F002"; 5].as_slice(), &["F001"; 3]].concat());
+    assert_eq!(rules, ["F001"; 8]);
     // Only a default of zero survives a round trip.
     let exported = write(export::ExportFormat::Protobuf, &new.contracts[..1]);
     assert_eq!(
@@ -160,7 +160,7 @@ fn proto3_fields_default_to_zero() {
     let exported = write(export::ExportFormat::Protobuf, &seven);
     assert_eq!(
         shown(&exported.losses),
-        "M.b: Protobuf cannot require a value; a missing one is read as `0`\nM.a: Protobuf changes `@default` from `\"7\"` to `\"0\"`\n"
+        "M.b: Protobuf cannot require a value; a missing one is read as `0`\nM.a: Protobuf changes `@default` from `\"7\"` to `\"0\"`\nM.a: Protobuf cannot express `@required`\n"
     );
 }
 

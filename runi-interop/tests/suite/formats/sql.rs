@@ -349,6 +349,83 @@ fn columns_can_be_called_key_and_index() {
     }
 }
 
+const BEFORE_MIGRATION: &str = "create table t (id int primary key, a text not null, b int);";
+
+fn import_in(dialect: &str, sql: &str) -> Result<Vec<Contract>, runi_interop::ImportError> {
+    let options = ImportOptions {
+        dialect: Some(dialect.to_owned()),
+        ..ImportOptions::default()
+    };
+    Ok(read_with(ImportFormat::Sql, sql.as_bytes(), &options)?.contracts)
+}
+
+#[test]
+fn migrations_give_the_contract_of_the_resulting_table() {
+    for (dialect, migration, columns) in [
+        ("postgres", "alter table t drop column a", "b int"),
+        (
+            "postgres",
+            "alter table t add column c date not null",
+            "a text not null, b int, c date not null",
+        ),
+        (
+            "postgres",
+            "alter table t alter column a drop not null, alter column b set not null",
+            "a text, b int not null",
+        ),
+        (
+            "postgres",
+            "alter table t alter column b type bigint, alter column b set default 1",
+            "a text not null, b bigint default 1",
+        ),
+        (
+            "postgres",
+            "drop table t; create table t (id int primary key, c date)",
+            "c date",
+        ),
+        (
+            "mysql",
+            "alter table t modify column b bigint not null after id",
+            "b bigint not null, a text not null",
+        ),
+    ] {
+        let migrated = import_in(dialect, &format!("{BEFORE_MIGRATION} {migration};"));
+        let direct = format!("create table t (id int primary key, {columns});");
+        assert_eq!(
+            migrated.unwrap(),
+            import_in(dialect, &direct).unwrap(),
+            "{migration}"
+        );
+    }
+}
+
+#[test]
+fn a_migration_that_cannot_be_applied_is_an_error() {
+    for migration in [
+        "alter table t rename column a to c",
+        "alter table t drop constraint t_pkey",
+        "alter table t drop column missing",
+    ] {
+        let error = import_in("postgres", &format!("{BEFORE_MIGRATION} {migration};")).unwrap_err();
+        assert!(error.to_string().contains("cannot be applied"), "{error}");
+
+        // `pg_dump --clean` starts with such statements.
+        assert!(import_in("postgres", &format!("{migration}; {BEFORE_MIGRATION}")).is_ok());
+    }
+}
+
+#[test]
+fn small_types_of_mysql_keep_their_limits() {
+    let imported = import_in("mysql", "create table t (a mediumint, b tinytext);").unwrap();
+
+    let written = text(&imported);
+    assert!(
+        written.contains("@range(min=-8388608, max=8388607)")
+            && written.contains("@length(max=255)"),
+        "{written}"
+    );
+}
+
 #[test]
 fn dumps_with_rows_can_be_read() {
     let dump = "--\n-- PostgreSQL database dump\n--\n\n\\restrict x'y\n\ncreate table a (id int, name text);\n\

@@ -6,6 +6,7 @@ use runi_interop::ImportedContracts;
 use runi_interop::export::ExportFormat as To;
 use runi_interop::import::ImportFormat as From;
 use runi_lang::syntax::write;
+use runi_model::contract::Field;
 use serde_json::{Value, json};
 
 proptest! {
@@ -189,6 +190,37 @@ fn a_loss_of_the_whole_schema_has_no_path() {
         shown_losses(&imported),
         ["optional properties that cannot be null in JSON can be null in the contract: `a`"]
     );
+}
+
+#[test]
+fn the_rules_of_nested_values_are_imported() {
+    let item = json!({"type": "object", "required": ["sku", "note"], "properties": {
+        "sku": {"type": "string", "maxLength": 8},
+        "note": {"type": ["string", "null"]},
+        "share": {"type": "number", "maximum": 1},
+    }});
+    let schema = json!({"title": "A", "properties": {
+        "items": {"type": "array", "items": item},
+        "either": {"oneOf": [item, {"type": "object", "properties": {"id": {"type": "string"}}}]},
+    }});
+    let imported = import(From::JsonSchema, "a.json", &schema.to_string()).unwrap();
+
+    let fields = imported.contracts[0].fields.iter();
+    let mut found = Vec::new();
+    for (_, nested) in fields.flat_map(Field::nested_fields) {
+        let rules = nested.rules.value_rules();
+        found.extend(rules.map(|(tag, _)| format!("{} @{tag}", nested.name)));
+    }
+    assert_eq!(
+        found,
+        [
+            "items[] @required",
+            "items[].sku @required",
+            "items[].sku @length",
+            "items[].share @range",
+        ]
+    );
+    assert!(losses(&imported).contains("the rules of `.sku`"));
 }
 
 /// The type of a required property, and whether its field is `@required`.

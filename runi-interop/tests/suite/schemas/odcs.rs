@@ -155,3 +155,20 @@ fn a_column_with_a_dot_in_its_name_keeps_its_reference() {
         ("", &vec![contract])
     );
 }
+
+#[test]
+fn the_rules_of_nested_properties_are_imported() {
+    for physical in ["record", "struct<zip: string>"] {
+        let text = format!(
+            "apiVersion: v3.1.0\nkind: DataContract\nschema:\n  - name: T\n    properties:\n      \
+             - name: address\n        logicalType: object\n        physicalType: '{physical}'\n        properties:\n          \
+             - {{name: zip, logicalType: string, required: true, logicalTypeOptions: {{maxLength: 5}}}}\n"
+        );
+        let imported = import(From::Odcs, "a.yaml", &text).unwrap();
+
+        let address = &imported.contracts[0].fields[0];
+        let (_, zip) = address.nested_fields().next().unwrap();
+        let tags: Vec<&str> = zip.rules.value_rules().map(|(tag, _)| tag).collect();
+        assert_eq!(tags, ["required", "length"], "{physical}");
+    }
+}

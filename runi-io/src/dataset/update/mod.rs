@@ -50,6 +50,9 @@ pub(super) struct BatchLoad {
     pub(super) changes_batching: bool,
     /// See [`BatchIdentity::is_forced`](crate::sink::BatchIdentity::is_forced).
     pub(super) is_forced: bool,
+    /// See [`BatchIdentity::all_quarantined`](crate::sink::BatchIdentity::all_quarantined).
+    #[serde(default)]
+    pub(super) is_all_quarantined: bool,
     /// Whether it only writes the previous batch again, and so keeps the [`DatasetState::origin`].
     #[serde(alias = "is_retry")]
     pub(super) is_redo: bool,
@@ -350,7 +353,9 @@ impl StateUpdate {
 
         let spec = &self.spec;
         let writer = self.baseline.stored_writer(current, spec);
-        changes.check(spec, writer.is_some_and(|writer| !writer.is_edited(spec)))?;
+        let has_same_code = writer.is_some_and(|writer| !writer.is_edited(spec));
+        let is_all_quarantined = self.written_batch().is_some_and(|it| it.is_all_quarantined);
+        changes.check(spec, has_same_code, is_all_quarantined)?;
 
         if self.shrinks_unrecorded_interval(current, changes) {
             let (stored, loaded) = (changes.rows.deleted, changes.rows.inserted);

@@ -10,6 +10,7 @@ family! {
     Q001 "rule-tightened": Compatible, Breaking, "a `@rule` was added or became stricter",
         when "it has `on_fail=warn`, or has the same result as before where all new optional \
              fields are null": Compatible, Compatible,
+        when "it was added, and the old rules imply it": Compatible, Compatible,
         other_tools: "datacontract-cli `QualityConstraintRule` agrees; dbt compares no data tests.";
 
     /// Rows that used to be quarantined now reach consumers. Runi cannot tell whether a consumer
@@ -19,6 +20,7 @@ family! {
     Q002 "rule-loosened": Breaking, Compatible, "a `@rule` was removed or became weaker",
         level: Warn,
         when "the old rule had `on_fail=warn`": Compatible, Compatible,
+        when "it was removed, and the new rules imply it": Compatible, Compatible,
         other_tools: "datacontract-cli: breaking for consumers.";
 
     /// Rows that were counted and kept now go to quarantine, or a run that quarantined rows now

@@ -9,6 +9,7 @@ family! {
     /// DataFusion, keep working. If you know all consumers, accept the change; otherwise add a
     /// second field with the wider type and deprecate this one.
     T001 "number-widened": Widening, Compatible, "an integer or float type became wider",
+        when "a `float32` has a `@range`, or a `@rule` reads it": Widening, Review,
         other_tools: "Avro and Confluent BACKWARD accept the promotion, FORWARD rejects it; \
              Iceberg and Delta 4 widen in place; buf: FIELD_SAME_TYPE, or WIRE_JSON, rejects; \
              datacontract-cli: breaking on both sides.";
@@ -20,6 +21,7 @@ family! {
     T002 "integer-to-fraction": Widening, Compatible,
         "an integer type became a float or decimal that holds its values",
         when "the float cannot hold every value of the integer exactly": Widening, Review,
+        when "a `@rule` reads the field": Widening, Review,
         other_tools: "Avro promotes int and long to float and double, precision or not; Delta 4 \
              only int to double and decimal; Iceberg rejects; buf and datacontract-cli: \
              breaking.";
@@ -30,6 +32,7 @@ family! {
     /// matters if somebody compares them as text.
     T003 "decimal-widened": Widening, Compatible,
         "a decimal has more digits, and no fewer on either side of the point",
+        when "a `@rule` reads the field": Widening, Review,
         other_tools: "Iceberg allows more precision with the same scale; Delta allows k1 >= k2 \
              >= 0 (precision grows at least as the scale); Avro: a decimal of other precision or \
              scale is another type.";
@@ -64,7 +67,8 @@ family! {
     /// (Parquet, Arrow, Delta) that still has dates stops the run unless the contract says
     /// `@drift(retyped=warn)`. Add a second field for the time.
     T006 "date-to-timestamp": Breaking, Review, "a `date` became a `timestamp`",
-        when "the contract says `@drift(retyped=warn)`": Breaking, Compatible,
+        when "the contract says `@drift(retyped=warn)`, and no `@rule` reads the field":
+            Breaking, Compatible,
         when "the timestamp has a zone": Breaking, Breaking,
         other_tools: "Iceberg v3 and Delta 4 widen to a timestamp without a zone; Iceberg \
              forbids one with a zone; Avro and datacontract-cli reject.";

@@ -121,8 +121,8 @@ fn a_crash_between_the_quarantine_and_the_table_is_recovered() {
         successes: 0,
         is_after_commit: true,
     };
-    // The older of the two versions is quarantined as a duplicate.
-    let steps = [insert(0), update(0, 110, 6), Step::Crash(PLAIN, crash), RUN];
+    let invalid = Step::WriteInvalid(row(3));
+    let steps = [insert(0), invalid, Step::Crash(PLAIN, crash), RUN];
     play(Storage::Delta, Source::NewFiles, Mode::Merge, &steps);
 }
 
