@@ -68,7 +68,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A run of {{ $labels.scenario }} in {{ $labels.environment }} has stopped reporting, and was probably killed."
-          description: "Its other gauges are out of date. The next `runi run` removes them."
+          description: "Its other gauges are out of date. The next `runi run` of this scenario removes them."
       - alert: RuniBudgetWarning
         expr: max without (instance) (runi_budget_used_ratio{limit="warn"}) >= 1
         labels: { severity: warning }

@@ -8,13 +8,15 @@ use runi_engine::run::InputProgress;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
-use runi_model::record::RunRecord;
+use runi_model::record::{RunProgress, RunRecord};
 use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{
     AttemptTelemetry, DatasetNamer, DeliveryStats, EndCause, EnvironmentOutputs, RunTelemetry,
     ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry, TelemetrySettings, TraceParent,
     WorkSummary, describe_active_runs, describe_heartbeat,
 };
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Write};
@@ -24,6 +26,8 @@ use uuid::Uuid;
 
 /// The directory in `.runi` with the metric totals of each scenario.
 const TOTALS: &str = "metrics";
+/// The directory in `.runi` with the gauges of each scenario whose run is active or was killed.
+const GAUGES: &str = "metrics/active";
 /// The maximum size of a totals file, in bytes.
 const MAX_TOTALS: usize = 1 << 20;
 /// How often a server reports dropped messages.
@@ -172,7 +176,7 @@ impl<'a> TelemetryExporter<'a> {
         let Some(open) = self.open.remove(slug) else {
             return;
         };
-        self.count(&open.run, |totals| {
+        self.count(&open.run.scenario, |totals| {
             open.run
                 .attempts
                 .last()
@@ -197,7 +201,7 @@ impl<'a> TelemetryExporter<'a> {
         let now = SystemTime::now();
         // Send first, so that the export overlaps with storing the totals.
         self.telemetry.run_ended(&run, cause, now);
-        self.count(&run, |totals| {
+        self.count(&run.scenario, |totals| {
             last.into_iter()
                 .for_each(|last| totals.add_attempt(last, &run.work));
             totals.add_run(cause, now);
@@ -211,6 +215,29 @@ impl<'a> TelemetryExporter<'a> {
         self.finished(record, false);
         // `drop` retries this, and reports the error.
         let _ = self.write_metrics();
+    }
+
+    /// Counts the killed runs that recovery has completed.
+    pub(crate) fn count_recovered(&mut self, records: &[RunRecord]) {
+        for record in records {
+            if let Some(scenario) = self.labels_of(record) {
+                self.count(&scenario, |totals| {
+                    totals.add_run(EndCause::of(record), SystemTime::now());
+                });
+            }
+        }
+    }
+
+    /// A record has no herd, so the labels of a scenario that is not selected come from its totals.
+    fn labels_of(&self, record: &RunRecord) -> Option<ScenarioLabels> {
+        let is_recorded =
+            |it: &&Pipeline| it.slug == record.slug && it.environment == record.environment;
+        if let Some(pipeline) = self.pipelines.iter().find(is_recorded) {
+            return Some(labels(pipeline, &self.workspace));
+        }
+
+        let file = scenario_file(TOTALS, &record.environment, &record.slug);
+        read_stored::<ScenarioTotals>(&self.datasets.root, &file).map(|(scenario, _)| scenario)
     }
 
     /// Exports a run that failed before it started, because a file or a secret is missing.
@@ -291,25 +318,24 @@ impl<'a> TelemetryExporter<'a> {
 
     /// Updates a scenario's totals. They are stored before they are pushed, so that counters never
     /// decrease between commands.
-    fn count(&mut self, run: &RunTelemetry, add: impl FnOnce(&mut ScenarioTotals)) {
+    fn count(&mut self, scenario: &ScenarioLabels, add: impl FnOnce(&mut ScenarioTotals)) {
         if !self.wants_metrics {
             return;
         }
         let root = &self.datasets.root;
-        let file = totals_file(&run.scenario);
+        let file = scenario_file(TOTALS, &scenario.environment, &scenario.name);
         let _lock = lock_totals(root);
-        let mut totals = read_totals(root, &file)
-            .filter(|(known, _)| *known == run.scenario)
+        let mut totals = read_stored::<ScenarioTotals>(root, &file)
+            .filter(|(known, _)| known == scenario)
             .map(|(_, totals)| totals)
             .unwrap_or_default();
         add(&mut totals);
         let path = runi_state::writable_path(root, &file).map_err(io::Error::other);
         let stored = path.and_then(|path| {
-            overwrite(&path, serde_json::to_vec(&(&run.scenario, &totals))?)
-                .map_err(cannot_write(&path))
+            overwrite(&path, serde_json::to_vec(&(scenario, &totals))?).map_err(cannot_write(&path))
         });
         self.store_error = self.store_error.take().or(stored.err());
-        self.telemetry.push(&run.scenario, &totals);
+        self.telemetry.push(scenario, &totals);
     }
 
     fn write_metrics(&self) -> io::Result<()> {
@@ -340,34 +366,67 @@ pub(crate) struct MetricsFile {
     selected: Vec<ScenarioLabels>,
 }
 
+/// The last progress of a run. It is stored, so that other commands keep the series of a killed run.
+#[derive(Serialize, Deserialize)]
+struct RunGauges {
+    progress: RunProgress,
+    updated: SystemTime,
+}
+
 impl MetricsFile {
-    /// Writes the totals of all scenarios, and the counters of this command's `active` runs.
+    /// Writes the totals and the gauges of all scenarios. `active` has the runs of this command.
     pub(crate) fn write(&self, active: &[&ActiveRun]) -> io::Result<()> {
-        let (root, path) = (&self.root, &self.path);
-        let _lock = lock_totals(root);
-        let files =
-            std::fs::read_dir(runi_state::readable_path(root, TOTALS).map_err(io::Error::other)?)?
-                .flatten();
-        let all = files.filter_map(|file| {
-            read_totals(root, &format!("{TOTALS}/{}", file.file_name().to_str()?))
-        });
-        let declared: BTreeMap<_, _> = all
-            .filter(|(scenario, _)| self.declared.contains(&scenario.name))
-            .collect();
+        let _lock = lock_totals(&self.root);
+        for scenario in &self.selected {
+            let run = active.iter().find(|run| run.slug == scenario.name);
+            self.store_gauges(scenario, run.copied())?;
+        }
 
         let mut metrics = Metrics::default();
-        for (scenario, totals) in &declared {
-            totals.describe(scenario, &mut metrics);
+        for (scenario, totals) in self.read_declared::<ScenarioTotals>(TOTALS)? {
+            totals.describe(&scenario, &mut metrics);
         }
-        for run in active {
-            if let Some(scenario) = self.selected.iter().find(|it| it.name == run.slug) {
-                describe_active_runs(scenario, std::slice::from_ref(&run.progress), &mut metrics);
-                describe_heartbeat(scenario, &mut metrics);
-            }
+        for (scenario, gauges) in self.read_declared::<RunGauges>(GAUGES)? {
+            describe_active_runs(&scenario, &[gauges.progress], &mut metrics);
+            describe_heartbeat(&scenario, gauges.updated, &mut metrics);
         }
 
+        let path = &self.path;
         runi_state::write_file(&std::path::absolute(path)?, metrics.to_string().as_bytes())
             .map_err(cannot_write(path))
+    }
+
+    /// Stores the gauges of a scenario, or removes them if it has no active `run`.
+    fn store_gauges(&self, scenario: &ScenarioLabels, run: Option<&ActiveRun>) -> io::Result<()> {
+        let file = scenario_file(GAUGES, &scenario.environment, &scenario.name);
+        let Some(run) = run else {
+            let path = runi_state::readable_path(&self.root, &file).map_err(io::Error::other)?;
+            return runi_io::if_found(std::fs::remove_file(path)).map(drop);
+        };
+
+        let gauges = RunGauges {
+            progress: run.progress.clone(),
+            updated: SystemTime::now(),
+        };
+        let path = runi_state::writable_path(&self.root, &file).map_err(io::Error::other)?;
+        overwrite(&path, serde_json::to_vec(&(scenario, &gauges))?)
+    }
+
+    /// Reads the files of the workspace's current scenarios in a directory of `.runi`.
+    fn read_declared<T: DeserializeOwned>(
+        &self,
+        directory: &str,
+    ) -> io::Result<BTreeMap<ScenarioLabels, T>> {
+        let path = runi_state::readable_path(&self.root, directory).map_err(io::Error::other)?;
+        let files = runi_io::if_found(std::fs::read_dir(path))?;
+
+        let all = files.into_iter().flatten().flatten().filter_map(|file| {
+            let name = format!("{directory}/{}", file.file_name().to_str()?);
+            read_stored::<T>(&self.root, &name)
+        });
+        Ok(all
+            .filter(|(scenario, _)| self.declared.contains(&scenario.name))
+            .collect())
     }
 }
 
@@ -377,7 +436,7 @@ impl Drop for TelemetryExporter<'_> {
             self.end(&slug);
         }
 
-        // Even if nothing has run, this removes the gauges of a command that was killed.
+        // Even if nothing has run, this removes the gauges of killed runs of these scenarios.
         let stored = self.store_error.take().map_or(Ok(()), Err);
         if let Err(error) = stored.and_then(|()| self.write_metrics()) {
             self.shell
@@ -418,16 +477,12 @@ fn cannot_write(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::other(format!("cannot write `{}`: {error}", path.display()))
 }
 
-fn totals_file(scenario: &ScenarioLabels) -> String {
-    format!(
-        "{TOTALS}/{}.{}.json",
-        slug(&scenario.environment),
-        scenario.name
-    )
+fn scenario_file(directory: &str, environment: &str, scenario: &str) -> String {
+    format!("{directory}/{}.{scenario}.json", slug(environment))
 }
 
-/// Reads a totals file. If it is corrupt, the counters reset, which Prometheus tolerates.
-fn read_totals(root: &Path, file: &str) -> Option<(ScenarioLabels, ScenarioTotals)> {
+/// Reads a scenario's file. If it is corrupt, the counters reset, which Prometheus tolerates.
+fn read_stored<T: DeserializeOwned>(root: &Path, file: &str) -> Option<(ScenarioLabels, T)> {
     serde_json::from_slice(
         &runi_state::read_file(
             root,

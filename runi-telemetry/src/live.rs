@@ -6,7 +6,7 @@ use crate::run::ScenarioLabels;
 use crate::totals::{MAX_PARTS, seconds};
 use runi_model::record::{RunProgress, StageRecord};
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const ROWS: Metric = Metric(
     "runi_active_read_rows",
@@ -30,11 +30,11 @@ const HEARTBEAT: Metric = Metric(
     "When an active run last updated its gauges.",
 );
 
-/// Adds the current time to the gauges of an active run. A file keeps them after their process is
-/// killed, and only this time shows that they are no longer live.
-pub fn describe_heartbeat(scenario: &ScenarioLabels, metrics: &mut Metrics) {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    metrics.add(HEARTBEAT, &scenario.labels(), now.as_secs() as f64);
+/// Adds the time when the gauges of an active run were `updated`. A file keeps them after their
+/// process is killed, and only this time shows that they are no longer live.
+pub fn describe_heartbeat(scenario: &ScenarioLabels, updated: SystemTime, metrics: &mut Metrics) {
+    let time = updated.duration_since(UNIX_EPOCH).unwrap_or_default();
+    metrics.add(HEARTBEAT, &scenario.labels(), time.as_secs() as f64);
 }
 
 /// Adds the sums over the active `runs` of one scenario. Without runs, it has no such series.

@@ -83,6 +83,7 @@ pub(crate) fn sink(
         time_travel: None,
         metadata: false,
         record_lineage: false,
+        inherits_metadata: false,
         contract: None,
         columns,
         origin: SourceOrigin::default(),

@@ -113,7 +113,8 @@ pub(super) fn exec(
             Ok(listed) => datasets.extend(listed),
             Err(error) => {
                 exit = error.exit;
-                let hint = format!("the datasets of `{}` are not listed", pipeline.slug);
+                datasets.extend(list_unreadable(pipeline, &options, &error));
+                let hint = format!("the datasets of `{}` cannot be read", pipeline.slug);
                 shell.error(&error.hint(hint));
             }
         }
@@ -225,6 +226,29 @@ fn list(
         health: DatasetHealth::default(),
     });
     Ok(listed.collect())
+}
+
+/// The datasets of a scenario whose state cannot be read, with only what its code says about them.
+fn list_unreadable(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    error: &CommandError,
+) -> Vec<ListedDataset> {
+    let listed = pipeline.sinks.iter().map(|sink| ListedDataset {
+        summary: DatasetSummary {
+            name: sink.name.clone(),
+            location: options.connectors.written(&sink.location).path,
+            rows: None,
+            has_rows_of_older_code: false,
+            other_writers: Vec::new(),
+        },
+        writer: pipeline.slug.clone(),
+        status: "failed",
+        reason: error.message.lines().next().map(str::to_owned),
+        intervals: Vec::new(),
+        health: DatasetHealth::default(),
+    });
+    listed.collect()
 }
 
 fn to_text(datasets: &[ListedDataset]) -> String {

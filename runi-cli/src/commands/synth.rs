@@ -288,6 +288,7 @@ fn write(
         renamed: Vec::new(),
         key_is_unique: false,
         partition: &[],
+        inherits_metadata: false,
         deletion_vectors: false,
         time_travel: None,
         dataset: DatasetSpec::anonymous(WriteMode::Append),

@@ -769,7 +769,9 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
 
 #[test]
 fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
-    let space = table_of("@sink(type=parquet, path=\"out/a.parquet\", contract=Readable)");
+    let space = table_of(
+        "@sink(type=parquet, path=\"out/a.parquet\", contract=Readable, allow_empty=true)",
+    );
     space.write(
         "in/customers.csv",
         "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n",
@@ -803,7 +805,7 @@ fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
 
 #[test]
 fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
-    let step = "@step(name=Pick)\n    @do select id, age from customers\n    @then age < 45\n  @sink(type=csv, path=\"out/young.csv\")";
+    let step = "@step(name=Pick)\n    @do select id, age from customers\n    @then age < 45\n  @sink(type=csv, path=\"out/young.csv\", allow_empty=true)";
     let space = table_of(&format!(
         "@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)\n  {step}"
     ));
@@ -844,7 +846,8 @@ fn errors_about_partitions_do_not_have_their_values() {
 
 #[test]
 fn an_erased_file_stays_fresh_unless_another_tool_has_changed_it() {
-    let space = table_of("@sink(type=csv, path=\"out/x.csv\", contract=Readable)");
+    let space =
+        table_of("@sink(type=csv, path=\"out/x.csv\", contract=Readable, allow_empty=true)");
     space.write(
         "in/customers.csv",
         "id,email,age,invited_by\n7,ann@example.com,40,\n8,zed@example.com,50,\n",
@@ -875,7 +878,7 @@ fn the_end_of_a_chain_adds_no_row_twice() {
         copy("End", "y", "type=delta, path=\"out/all\", mode=append"),
     );
     let space = table_of(&format!(
-        "@sink(type=csv, path=\"out/x.csv\", contract=Readable){middle}{end}"
+        "@sink(type=csv, path=\"out/x.csv\", contract=Readable, allow_empty=true){middle}{end}"
     ));
     space.write(
         "in/customers.csv",

@@ -204,6 +204,57 @@ fn killed_with(rows: &str, more: &str) -> Space {
 }
 
 #[test]
+fn a_recovered_run_is_counted_in_the_metrics() {
+    let space = killed_between_renames();
+
+    let arguments = ["run", "--force"];
+    let mut command = space.command(&arguments);
+    let output = command.env("RUNI_METRICS_FILE", "runi.prom").output();
+    CommandResult::new(output.unwrap(), &arguments).exits(0);
+
+    let metrics = space.text("runi.prom");
+    assert!(metrics.contains("state=\"succeeded\"} 2.0\n"), "{metrics}");
+}
+
+#[test]
+fn the_gauges_of_a_killed_run_stay_until_its_scenario_runs_again() {
+    // The query of `Join` does not end by itself.
+    let endless = "Feature: More\n\nScenario: Join\n  \
+                   @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  \
+                   @do select a.id from rows a, rows b, rows c where a.id + b.id * c.id < 0\n  \
+                   @sink(type=csv, path=\"out/joined.csv\")\n";
+    let rows: String = (0..3000).map(|id| format!("{id},a\n")).collect();
+    let space = Space::rows(format!("id,name\n{rows}"));
+    space.write("features/join.dsl", endless);
+    let command = |scenario: &str| {
+        let mut command = space.command(&["run", scenario]);
+        command.env("RUNI_METRICS_FILE", "runi.prom");
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    };
+    let has_heartbeat = || {
+        let metrics = std::fs::read_to_string(space.path("runi.prom"));
+        metrics.is_ok_and(|text| text.contains("runi_active_heartbeat_timestamp_seconds{"))
+    };
+
+    let mut child = command("join").spawn().unwrap();
+    let started = Instant::now();
+    while !has_heartbeat() && started.elapsed() < Duration::from_secs(120) {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+
+    assert!(command("copy-rows").status().unwrap().success());
+    assert!(has_heartbeat());
+
+    space.write("data/rows.csv", "id,name\n1,a\n");
+    space.replace("features/join.dsl", "< 0", "> 0");
+    assert!(command("join").status().unwrap().success());
+    assert!(!has_heartbeat());
+}
+
+#[test]
 fn a_recovered_publish_is_logged() {
     let space = killed_between_renames();
     assert!(
@@ -612,7 +663,8 @@ fn too_many_open_files_are_an_environment_error() {
 #[cfg(target_os = "linux")]
 fn too_little_memory_is_an_environment_error() {
     let space = slow();
-    for kilobytes in (500_000..1_400_000).step_by(150_000) {
+    // A debug build with all features needs 500 MB of address space before `main` starts.
+    for kilobytes in (650_000..1_400_000).step_by(150_000) {
         let script = format!(
             "ulimit -v {kilobytes}; exec {:?} run --force",
             env!("CARGO_BIN_EXE_runi")

@@ -349,6 +349,23 @@ fn the_dashboard_follows_local_runs_and_edits() {
 }
 
 #[test]
+fn a_table_with_a_damaged_log_is_listed_with_the_name_of_the_entry() {
+    let space = Space::rows("id,name\n1,a\n");
+    let scenario = "Feature: More\n\nScenario: Load\n  \
+                    @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  \
+                    @sink(type=delta, path=\"out/table\")\n";
+    space.write("features/load.dsl", scenario);
+    space.runi(&["run", "load"]).exits(0);
+
+    let entry = "_delta_log/00000000000000000000.json";
+    let path = format!("out/table/{entry}");
+    space.write(&path, &space.text(&path)[..50]);
+
+    let listed = space.runi(&["ls", "load", "--format", "json"]).exits(1);
+    listed.stdout_has(&["\"out/table\"", entry]);
+}
+
+#[test]
 fn a_skipped_day_before_the_first_loaded_one_is_missing() {
     let space = chain();
     assert!(!run_days(&space, "load+", 1, 1));

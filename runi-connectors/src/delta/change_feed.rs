@@ -16,6 +16,7 @@ use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::source::{ReadOptions, SourceReader, SourceSpec};
 use runi_io::{StorageError, canonical};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -158,6 +159,17 @@ pub(super) fn net_changes(
         let (removed, added) = equal.split_at(equal.partition_point(|it| !it.is_added));
         net.extend(added.iter().skip(removed.len()));
         net.extend(removed.iter().skip(added.len()));
+    }
+
+    // A sink that is ahead may have a row that cancels out, so each key that has lost a row gets its
+    // current state. A delete needs the last values, or `order=` would ignore it in that sink.
+    if spec.read_before.is_some_and(|it| it.sinks_ahead > 0) {
+        let mut removed: Vec<&RowChange> = changes.iter().filter(|it| !it.is_added).collect();
+        removed.sort_unstable_by_key(|change| (change.key, Reverse(change.file), change.row));
+        removed.dedup_by_key(|change| change.key);
+
+        net.retain(|change| change.is_added);
+        net.extend(removed);
     }
 
     // A table may keep several versions of a key. If one of them is removed, the other one counts.

@@ -34,6 +34,12 @@ pub(super) enum IncompatibleTable {
         quoted_list(.0)
     )]
     ForeignColumns(Vec<String>),
+    #[error(
+        "`[lineage] records` would add columns to a table that Runi does not manage, which can \
+         break its other writers; set `metadata=false` on the sink to omit them, or \
+         `metadata=true` to add them"
+    )]
+    InheritedMetadata,
     #[error("the table has constraints that these rows were not checked against")]
     NewConstraints,
     #[error("another writer has changed the columns of the table; run again")]

@@ -215,6 +215,7 @@ impl DeltaSinkTable {
             return Err(incompatible(IncompatibleTable::ChangeFeed));
         }
 
+        ownership::check_metadata_columns(spec, &found).map_err(incompatible)?;
         table.check_ownership(&found, &spec.dataset)?;
         Ok(table)
     }

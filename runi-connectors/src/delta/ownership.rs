@@ -10,6 +10,7 @@ use runi_io::StorageError;
 use runi_io::dataset::{
     DatasetSpec, LOAD_COLUMN, Resolution, RowIntegrity, StateConflict, StoredDataset,
 };
+use runi_io::sink::SinkSpec;
 use runi_model::ir::{MetadataColumn, WriteMode};
 
 impl DeltaSinkTable {
@@ -84,6 +85,23 @@ impl DeltaSinkTable {
         paths.retain(|path| !is_reserved(path));
         paths
     }
+}
+
+/// Fails if a workspace setting alone would add metadata columns to the table of another tool.
+pub(super) fn check_metadata_columns(
+    spec: &SinkSpec<'_>,
+    found: &TableSnapshot,
+) -> Result<(), IncompatibleTable> {
+    if !spec.inherits_metadata || is_managed(found.config()) {
+        return Ok(());
+    }
+
+    let table = found.config().logical_schema();
+    let mut names = spec.schema.fields().iter().map(|field| field.name());
+    if names.any(|name| MetadataColumn::is_reserved(name) && table.field(name).is_none()) {
+        return Err(IncompatibleTable::InheritedMetadata);
+    }
+    Ok(())
 }
 
 /// Whether Runi has written every row. This matters once a table was emptied, which resets its

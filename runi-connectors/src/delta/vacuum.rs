@@ -177,6 +177,7 @@ mod tests {
             mode: &mode,
             key_is_unique: false,
             partition: &[],
+            inherits_metadata: false,
             deletion_vectors: false,
             time_travel: None,
             renamed: Vec::new(),

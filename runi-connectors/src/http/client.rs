@@ -8,6 +8,7 @@ use runi_model::ir::HttpRequest;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use ureq::Body;
 use ureq::http::header::{LOCATION, RETRY_AFTER};
@@ -21,6 +22,9 @@ const MAX_REDIRECTS: usize = 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const BODY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// No message has a URL or a body, which can contain secrets.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +177,6 @@ impl<'a> ApiClient<'a> {
     }
 
     fn send(&self, url: &Url) -> Result<Response<Body>, AttemptError<RequestError>> {
-        self.check_interrupt()?;
         let is_trusted = url.origin() == self.first_url.origin();
 
         let mut url = url.clone();
@@ -185,7 +188,8 @@ impl<'a> ApiClient<'a> {
             request = request.header(name, value);
         }
 
-        request.call().map_err(|error| match error {
+        let response = self.interruptible(move || request.call())?;
+        response.map_err(|error| match error {
             ureq::Error::BadUri(_) | ureq::Error::Http(_) => {
                 RequestError::Transport("the address is not valid".to_owned()).into()
             }
@@ -198,20 +202,49 @@ impl<'a> ApiClient<'a> {
 
     fn store(&self, body: Body, file: &mut File) -> Result<(), AttemptError<RequestError>> {
         let mut body = body.into_reader();
-        let mut buffer = vec![0; 256 << 10];
 
         loop {
-            self.check_interrupt()?;
-            let length = body.read(&mut buffer).map_err(|error| {
+            let (rest, chunk) = self.interruptible(move || {
+                let mut chunk = Vec::new();
+                let result = body.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
+                (body, result.map(|_| chunk))
+            })?;
+            let chunk = chunk.map_err(|error| {
                 let message = format!("the response is incomplete: {error}");
                 AttemptError::transient(RequestError::Transport(message))
             })?;
-            if length == 0 {
+
+            file.write_all(&chunk).map_err(RequestError::Disk)?;
+            if (chunk.len() as u64) < CHUNK_BYTES {
                 return Ok(());
             }
+            body = rest;
+        }
+    }
 
-            let (received, _) = buffer.split_at(length);
-            file.write_all(received).map_err(RequestError::Disk)?;
+    /// Waits for a network call on another thread, because `ureq` cannot cancel one. After an
+    /// interrupt, that thread ends with its timeout or with the process.
+    fn interruptible<T: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, RequestError> {
+        self.check_interrupt()?;
+
+        let (sender, receiver) = mpsc::channel();
+        std::thread::Builder::new()
+            .name("http-source".to_owned())
+            .spawn(move || sender.send(call()).is_ok())
+            .map_err(|error| RequestError::Transport(error.to_string()))?;
+
+        loop {
+            match receiver.recv_timeout(INTERRUPT_POLL_INTERVAL) {
+                Ok(result) => return Ok(result),
+                Err(RecvTimeoutError::Timeout) => self.check_interrupt()?,
+                Err(RecvTimeoutError::Disconnected) => {
+                    let message = "the request ended unexpectedly".to_owned();
+                    return Err(RequestError::Transport(message));
+                }
+            }
         }
     }
 
@@ -219,7 +252,7 @@ impl<'a> ApiClient<'a> {
         let end = Instant::now() + duration;
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             self.check_interrupt()?;
-            std::thread::sleep(left.min(Duration::from_millis(50)));
+            std::thread::sleep(left.min(INTERRUPT_POLL_INTERVAL));
         }
         Ok(())
     }

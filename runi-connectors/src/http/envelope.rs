@@ -35,6 +35,35 @@ const TOTAL_RECORDS: [&str; 7] = [
     "totalsize",
     "totalelements",
 ];
+/// The totals that may also describe one page, or something other than the records.
+const AMBIGUOUS_TOTALS: [&str; 4] = ["total", "count", "pages", "pagecount"];
+/// How the names of objects such as `metadata`, `paging` and `pageInfo` begin.
+const PAGINATION_OBJECTS: [&str; 3] = ["meta", "pag", "info"];
+
+/// The number of records or pages in the whole result, according to a header or a field.
+pub(super) struct Total {
+    pub(super) name: String,
+    pub(super) unit: TotalUnit,
+    pub(super) value: u64,
+    pub(super) meaning: TotalMeaning,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TotalUnit {
+    Records,
+    Pages,
+}
+
+/// How certain it is that a number describes the whole result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TotalMeaning {
+    /// As in `total_count`.
+    Explicit,
+    /// As in `total` and `meta.count`.
+    Likely,
+    /// As in `summary.total`.
+    Possible,
+}
 
 pub(super) struct Envelope<'a> {
     document: &'a Value,
@@ -85,6 +114,14 @@ fn normalized(key: &str) -> String {
     letters.map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(entries) => !entries.is_empty(),
+        scalar => *scalar == true || token(scalar).is_some(),
+    }
+}
+
 /// The text of a URL or a cursor. `None` for the values with which APIs mark their last page.
 pub(super) fn token(value: &Value) -> Option<String> {
     match value {
@@ -133,18 +170,20 @@ impl<'a> Envelope<'a> {
 
     /// Whether the response reports a failure, although its status does not.
     pub(super) fn has_error(&self) -> bool {
-        !self.root.is_empty()
-            && self.records().is_none_or(<[_]>::is_empty)
-            && self.has_error_field()
+        if self.root.is_empty() {
+            return false;
+        }
+
+        // GraphQL, for example, returns the records that it has, and `errors` for the others.
+        let is_partial = |it: &EnvelopeValue<'_>| {
+            it.keys.get(self.shared_depth(&it.keys)) == Some(&"errors") && is_set(it.value)
+        };
+        let has_no_records = self.records().is_none_or(<[_]>::is_empty);
+        self.values().iter().any(is_partial) || (has_no_records && self.has_error_field())
     }
 
     /// Whether a top-level field such as `error` is set. Without a root, it may belong to a record.
     pub(super) fn has_error_field(&self) -> bool {
-        let is_set = |value: &Value| match value {
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(entries) => !entries.is_empty(),
-            scalar => *scalar == true || token(scalar).is_some(),
-        };
         let is_failure = |key: &String| match (key.as_str(), self.document.get(key)) {
             ("error" | "errors", Some(value)) => is_set(value),
             ("ok" | "success", Some(value)) => *value == false,
@@ -169,6 +208,13 @@ impl<'a> Envelope<'a> {
             && flags.iter().all(|flag| *flag.value == false)
     }
 
+    /// Whether a flag such as `has_more` says that this is the last page.
+    pub(super) fn ends_pages(&self) -> bool {
+        let values = self.values();
+        let mut flags = values.iter().filter(|it| it.is_named(&LAST_PAGE_FLAGS));
+        flags.any(|it| self.describes_pages(it.parent()) && self.is_marked_last(it.parent()))
+    }
+
     /// Whether a flag such as `has_more` is true.
     pub(super) fn is_marked_incomplete(&self) -> bool {
         let values = self.values();
@@ -186,11 +232,51 @@ impl<'a> Envelope<'a> {
             .any(|total| total > page)
     }
 
-    /// The keys of a value that announces another page. Totals only count in the first page, because
-    /// records may be added while the others are read.
+    pub(super) fn totals(&self) -> Vec<Total> {
+        let total = |it: &EnvelopeValue<'_>| {
+            let unit = if it.is_named(&TOTAL_PAGES) {
+                TotalUnit::Pages
+            } else if it.is_named(&TOTAL_RECORDS) {
+                TotalUnit::Records
+            } else {
+                return None;
+            };
+            let meaning = if !self.describes_pages(it.parent()) {
+                TotalMeaning::Possible
+            } else if it.is_named(&AMBIGUOUS_TOTALS) {
+                TotalMeaning::Likely
+            } else {
+                TotalMeaning::Explicit
+            };
+
+            Some(Total {
+                name: it.keys.join("."),
+                unit,
+                value: it.value.as_u64()?,
+                meaning,
+            })
+        };
+        self.values().iter().filter_map(total).collect()
+    }
+
+    /// Whether the object at `keys` contains the records, or is named like `meta` or `paging`.
+    fn describes_pages(&self, keys: &[&str]) -> bool {
+        let is_pagination = |key: &&str| {
+            let name = normalized(key);
+            PAGINATION_OBJECTS.iter().any(|it| name.starts_with(*it))
+        };
+        self.shared_depth(keys) == keys.len() || keys.last().is_some_and(is_pagination)
+    }
+
+    /// How many of `keys` also lead toward the records.
+    fn shared_depth(&self, keys: &[&str]) -> usize {
+        let pairs = keys.iter().zip(self.root);
+        pairs.take_while(|(key, own)| **key == own.as_str()).count()
+    }
+
+    /// The keys of a flag, a link or a cursor that announces another page. In later pages, a name
+    /// such as `cursor` may only repeat the request.
     pub(super) fn sign_of_next_page(&self, is_first_page: bool) -> Option<String> {
-        let records = self.record_count().map(|count| count as u64);
-        let exceeds = |value: &Value, limit| value.as_u64().zip(limit).is_some_and(|(a, b)| a > b);
         let values = self.values();
 
         let is_cursor = |it: &&EnvelopeValue<'_>| {
@@ -203,10 +289,7 @@ impl<'a> Envelope<'a> {
             token(it.value).is_some() && (it.is_under_next() || (is_first_page && is_named))
         };
         let has_more = |it: &&EnvelopeValue<'_>| {
-            (it.is_named(&MORE_FLAGS) && *it.value == true)
-                || it.has_next_relation()
-                || (is_first_page && it.is_named(&TOTAL_PAGES) && exceeds(it.value, Some(1)))
-                || (is_first_page && it.is_named(&TOTAL_RECORDS) && exceeds(it.value, records))
+            (it.is_named(&MORE_FLAGS) && *it.value == true) || it.has_next_relation()
         };
 
         let cursors = values.iter().filter(is_cursor);
@@ -217,7 +300,7 @@ impl<'a> Envelope<'a> {
 
     /// Without a root, an object is one record. But if it has an array of objects, a step probably
     /// unnests them.
-    fn record_count(&self) -> Option<usize> {
+    pub(super) fn record_count(&self) -> Option<usize> {
         match self.document {
             Value::Object(entries) if self.root.is_empty() => {
                 let arrays = entries.values().filter_map(Value::as_array);

@@ -1,6 +1,7 @@
 //! Sources that read an HTTP API. All pages are downloaded before the first row is decoded, so a run
 //! sees each response once, and fails before it writes if one is missing.
 
+mod announcements;
 mod client;
 mod envelope;
 mod pagination;
@@ -129,7 +130,9 @@ impl HttpConnector {
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
                     return Err(no_input(spec));
                 }
-                Err(RequestError::Status(StatusCode::NOT_FOUND)) if paginator.may_be_past_end() => {
+                Err(RequestError::Status(StatusCode::NOT_FOUND))
+                    if paginator.is_past_end().map_err(page_error)? =>
+                {
                     break;
                 }
                 Err(error) => {

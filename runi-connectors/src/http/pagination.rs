@@ -1,5 +1,6 @@
 //! Finds the next page, and detects pages that loop or that would be left unread.
 
+use super::announcements::Announcements;
 use super::client::ApiResponse;
 use super::envelope::{Envelope, token};
 use runi_http::next_link;
@@ -12,9 +13,6 @@ const MAX_PAGES: u64 = 1_000_000;
 /// An API that filters after it paginates can return many empty pages in a row.
 const MAX_EMPTY_PAGES: u64 = 1000;
 
-/// Headers with the number of records in all pages.
-const TOTAL_HEADERS: [&str; 4] = ["Content-Range", "X-Total", "X-Total-Count", "X-WP-Total"];
-
 /// Why not all pages can be read. The message continues the sentence after the address.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PageError {
@@ -23,6 +21,11 @@ pub(super) enum PageError {
          `page=` or `offset=`, or read only the first page with `next=none`"
     )]
     Unread(String),
+    #[error(
+        "ends before all that `{0}` announced has arrived; run again, and if that does not help, \
+         check the pagination arguments"
+    )]
+    Incomplete(String),
     #[error(
         "does not end: page {0} repeats an earlier one; check the names in the pagination arguments"
     )]
@@ -36,7 +39,7 @@ pub(super) enum PageError {
     NotJson(u64),
     #[error("has no array of records in page {0}; name it with `root=`")]
     NoRecords(u64),
-    #[error("reports an error instead of the records of page {0}; check the query and the secrets")]
+    #[error("reports an error in page {0}; check the query and the secrets")]
     Failed(u64),
     #[error(
         "has a next page that is not a URL of the same server; if the value is a cursor, name \
@@ -60,13 +63,21 @@ pub(super) struct Paginator<'a> {
     seen: HashSet<blake3::Hash>,
     /// The top-level keys of the earlier pages.
     known_keys: HashSet<String>,
-    /// Whether the latest page says that there is another one.
-    announces_next: bool,
+    announcements: Announcements,
     has_arrays: bool,
 }
 
 impl<'a> Paginator<'a> {
     pub(super) fn new(pagination: &'a Pagination, root: &'a [String], first: Url) -> Self {
+        let announcements = match pagination {
+            Pagination::Offset(name) => Announcements::new(Some(number_in(&first, name)), 0),
+            Pagination::PageNumber(name) => {
+                let skipped_pages = number_in(&first, name).saturating_sub(1);
+                Announcements::new((skipped_pages == 0).then_some(0), skipped_pages)
+            }
+            _ => Announcements::new(Some(0), 0),
+        };
+
         Self {
             pagination,
             root,
@@ -75,7 +86,7 @@ impl<'a> Paginator<'a> {
             pages: 0,
             empty_pages: 0,
             known_keys: HashSet::new(),
-            announces_next: false,
+            announcements,
             has_arrays: false,
         }
     }
@@ -85,9 +96,13 @@ impl<'a> Paginator<'a> {
         self.has_arrays
     }
 
-    /// Whether the status 404 only means that the previous page was the last one.
-    pub(super) fn may_be_past_end(&self) -> bool {
-        matches!(self.pagination, Pagination::PageNumber(_)) && !self.announces_next
+    /// Takes the status 404 for a later page, and returns whether it only means that the previous
+    /// page was the last one.
+    pub(super) fn is_past_end(&self) -> Result<bool, PageError> {
+        match self.announcements.unfulfilled() {
+            Some(name) => Err(PageError::Incomplete(name.to_owned())),
+            None => Ok(matches!(self.pagination, Pagination::PageNumber(_))),
+        }
     }
 
     /// Takes the response to the latest request, and returns the address of the next one. `body` is
@@ -116,11 +131,6 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Failed(self.pages));
         }
 
-        let sign = envelope
-            .as_ref()
-            .and_then(|it| it.sign_of_next_page(self.pages == 1));
-        self.announces_next = sign.is_some() || next_link(&response.headers).is_some();
-
         let records = envelope.as_ref().and_then(Envelope::records);
         let is_empty = records.map_or(body.is_some_and(<[_]>::is_empty), <[_]>::is_empty);
         let content = records.and_then(|records| serde_json::to_vec(records).ok());
@@ -130,14 +140,38 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Loop(self.pages));
         }
 
-        let is_incomplete = envelope
-            .as_ref()
-            .is_some_and(Envelope::is_marked_incomplete);
-        match self.next_url(response, envelope.as_ref())? {
+        let envelope = envelope.as_ref();
+        let sign = next_link(&response.headers)
+            .map(|_| "Link".to_owned())
+            .or_else(|| envelope?.sign_of_next_page(self.pages == 1));
+        let next = self.next_url(response, envelope, sign.is_some())?;
+
+        self.announcements
+            .add_page(&response.headers, envelope, is_empty);
+        // A response without a body is not the page that the previous one announced.
+        if sign.is_some() || !body.is_some_and(<[_]>::is_empty) {
+            let followed = next.as_ref().and_then(|_| self.next_field());
+            self.announcements.next_page = sign.or(followed);
+        }
+
+        let is_incomplete = envelope.is_some_and(Envelope::is_marked_incomplete);
+        match next {
             // An API that can be polled ends with an empty page that leads to itself.
-            Some(next) if is_empty && next == self.current && !is_incomplete => Ok(None),
-            Some(next) => self.continue_at(next, is_empty).map(Some),
-            None => self.check_last(response, envelope.as_ref()).map(|()| None),
+            Some(next) if is_empty && next == self.current && !is_incomplete => {
+                self.announcements.next_page = None;
+            }
+            Some(next) => return self.continue_at(next, is_empty).map(Some),
+            None => {}
+        }
+        self.check_end(envelope).map(|()| None)
+    }
+
+    /// The field that `next=` names, unless it belongs to a record, whose ID announces nothing.
+    fn next_field(&self) -> Option<String> {
+        match self.pagination {
+            Pagination::NextUrl(keys) => Some(keys.join(".")),
+            Pagination::Cursor { keys, .. } if !keys.starts_with(self.root) => Some(keys.join(".")),
+            _ => None,
         }
     }
 
@@ -156,6 +190,7 @@ impl<'a> Paginator<'a> {
         &self,
         response: &ApiResponse,
         envelope: Option<&Envelope<'_>>,
+        announces_next: bool,
     ) -> Result<Option<Url>, PageError> {
         let envelope = envelope.ok_or(PageError::NotJson(self.pages));
         let resolve = |target: String| {
@@ -177,8 +212,8 @@ impl<'a> Paginator<'a> {
             Pagination::PageNumber(parameter) => {
                 let envelope = envelope?;
                 let has_next = self.count_records(envelope)? > 0
-                    || self.announces_next
-                    || envelope.has_pages_after(self.number_in(parameter));
+                    || announces_next
+                    || envelope.has_pages_after(number_in(&self.current, parameter));
                 Ok(has_next.then(|| self.increased(parameter, 1)))
             }
             Pagination::Offset(parameter) => {
@@ -197,16 +232,9 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// The number in `parameter` of the current address, or 0.
-    fn number_in(&self, parameter: &str) -> u64 {
-        let mut pairs = self.current.query_pairs();
-        let value = pairs.find(|(name, _)| name == parameter);
-        value.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
-    }
-
     /// The current address with a higher number in `parameter`.
     fn increased(&self, parameter: &str, step: u64) -> Url {
-        let next = self.number_in(parameter).saturating_add(step);
+        let next = number_in(&self.current, parameter).saturating_add(step);
         with_parameter(&self.current, parameter, &next.to_string())
     }
 
@@ -226,12 +254,8 @@ impl<'a> Paginator<'a> {
         Ok(next)
     }
 
-    /// Fails if the pagination ends here, but the response announces more.
-    fn check_last(
-        &self,
-        response: &ApiResponse,
-        envelope: Option<&Envelope<'_>>,
-    ) -> Result<(), PageError> {
+    /// Fails if the pagination ends here, but the responses have announced more.
+    fn check_end(&self, envelope: Option<&Envelope<'_>>) -> Result<(), PageError> {
         if matches!(self.pagination, Pagination::None) {
             return Ok(());
         }
@@ -241,23 +265,18 @@ impl<'a> Paginator<'a> {
             return Err(PageError::NotJson(self.pages));
         }
 
-        let records = envelope.and_then(Envelope::records).map(<[_]>::len);
-        let announces_more = |name: &&str| {
-            let value = response.headers.get(*name).and_then(|it| it.to_str().ok());
-            // `Content-Range` ends with the total.
-            let total = value.and_then(|it| it.rsplit('/').next()?.parse::<usize>().ok());
-            is_first && total.zip(records).is_some_and(|(total, read)| total > read)
-        };
-
-        let sign = if next_link(&response.headers).is_some() {
-            Some("Link".to_owned())
-        } else if let Some(name) = TOTAL_HEADERS.into_iter().find(announces_more) {
-            Some(name.to_owned())
-        } else {
-            envelope.and_then(|envelope| envelope.sign_of_next_page(is_first))
-        };
-        sign.map_or(Ok(()), |sign| Err(PageError::Unread(sign)))
+        match self.announcements.unfulfilled() {
+            Some(name) if is_first => Err(PageError::Unread(name.to_owned())),
+            Some(name) => Err(PageError::Incomplete(name.to_owned())),
+            None => Ok(()),
+        }
     }
+}
+
+/// The number in a query parameter, or 0.
+fn number_in(url: &Url, parameter: &str) -> u64 {
+    let value = url.query_pairs().find(|(name, _)| name == parameter);
+    value.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
 }
 
 fn next_token(envelope: &Envelope<'_>, keys: &[String]) -> Result<Option<String>, PageError> {

@@ -582,6 +582,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
         origin: SourceOrigin::default(),
         contract: only_name(sink.contract.as_ref()).filter(|_| !sink.has_inferred_contract),
         has_inferred_contract: false,
+        inherits_metadata: false,
         upstream_masks: BTreeMap::new(),
         columns: sink
             .columns

@@ -80,6 +80,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         partition: Vec::new(),
         metadata: false,
         record_lineage: false,
+        inherits_metadata: false,
         deletion_vectors: false,
         time_travel: None,
         columns: Vec::new(),

@@ -378,6 +378,44 @@ impl ResumePoint {
         Err(refresh_error(&pipeline.slug, &inputs))
     }
 
+    /// Fails if a source with `deleted=` was read from the start, and a table may have rows that the
+    /// source has lost. Such a read has no deletes, so these rows would stay forever.
+    fn check_deletes(
+        &self,
+        pipeline: &Pipeline,
+        datasets: &Datasets,
+        added: &ReadInputs,
+    ) -> Result<(), EngineError> {
+        if self.accepts_gaps {
+            return Ok(());
+        }
+
+        let snapshots = pipeline.sources().filter(|(node, source)| {
+            source.only_new
+                && source.location.shape.deleted.is_some()
+                && self.read.version(&node.name).is_none()
+        });
+        for (node, _) in snapshots {
+            let current = added.sources.get(&node.name);
+
+            for sink in pipeline.sinks.iter().filter(|it| datasets.keeps_keys(it)) {
+                let checkpoint = load_checkpoint(pipeline, sink, datasets)?;
+                let mut read = checkpoint.before;
+                read.extend(checkpoint.added);
+
+                // The source may have had a name that the scenario no longer uses.
+                let has_other_rows = read.sources.iter().any(|(name, earlier)| {
+                    (*name == node.name || !self.sources.contains_key(name))
+                        && earlier.has_rows_outside(current)
+                });
+                if has_other_rows || checkpoint.id == NO_CHECKPOINT {
+                    return Err(skipped_deletes_error(pipeline, &node.name, sink));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Compares each incremental source with its checkpoint. Call it before any source is opened.
     ///
     /// # Errors
@@ -427,6 +465,7 @@ impl ResumePoint {
             sinks.upserts || nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
         self.read.only_merges = sinks.only_merges;
         self.read.applies_deletes = sinks.applies_deletes;
+        self.read.sinks_ahead = self.ahead.len();
         self.read.on_rewrite = match (sinks.appends, self.accepts_gaps) {
             (false, _) => RewritePolicy::Reread,
             (true, true) => RewritePolicy::Skip,
@@ -487,6 +526,7 @@ impl ResumePoint {
         let added = self.added(pipeline, context, record)?;
         self.check_reread(pipeline, &added)?;
         self.check_refresh(pipeline, &added)?;
+        self.check_deletes(pipeline, &context.datasets, &added)?;
 
         if let Some((ahead, missing)) = self
             .ahead
@@ -647,6 +687,16 @@ pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
              `runi run {slug} --full-refresh --accept-gaps`"
         ),
     })
+}
+
+fn skipped_deletes_error(pipeline: &Pipeline, source: &str, sink: &SinkNode) -> EngineError {
+    let slug = &pipeline.slug;
+    let why = format!(
+        "source `{source}` has to be read from the start, which skips its deletes, but the table \
+         already has rows; reload it with `runi run {slug} --full-refresh`, or keep the rows that \
+         the source lacks with `runi run {slug} --accept-gaps`"
+    );
+    checkpoint_error(&sink.name, &why)
 }
 
 fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {

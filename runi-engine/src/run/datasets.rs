@@ -298,6 +298,8 @@ struct SinkDataset {
     spec: DatasetSpec,
     checkpoint: Option<StoredCheckpoint>,
     discarded: Vec<DiscardedCheckpoint>,
+    /// Whether it has rows before the run.
+    has_rows: bool,
     /// The inputs of the last load, if the scenario builds on this output.
     counted_inputs: Option<Fingerprint>,
     /// The last load, if the sink appends the whole input of each batch.
@@ -498,6 +500,14 @@ impl Datasets {
     /// The checkpoint of the scenario in the dataset of a sink.
     pub(super) fn checkpoint(&self, sink: &SinkNode) -> Option<&StoredCheckpoint> {
         self.by_sink.get(&sink.name)?.checkpoint.as_ref()
+    }
+
+    /// Whether the table of a data sink has rows that stay unless the run delivers their keys.
+    pub(super) fn keeps_keys(&self, sink: &SinkNode) -> bool {
+        let keeps_rows = self.by_sink.get(&sink.name).is_some_and(|dataset| {
+            dataset.has_rows && dataset.spec.resolution != Resolution::FullRefresh
+        });
+        keeps_rows && sink.route != RowRoute::Invalid && has_key(sink)
     }
 
     /// The checkpoints that the tables have before a full refresh. Empty for any other run.
@@ -796,6 +806,7 @@ impl SinkDataset {
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
             checkpoint: reconciled.writer.checkpoint,
             discarded,
+            has_rows: stored.has_rows,
             findings,
         })
     }

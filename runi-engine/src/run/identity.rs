@@ -379,6 +379,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
 
     for sink in &mut sinks {
         sink.origin = SourceOrigin::default();
+        sink.inherits_metadata = false;
         sink.deletion_vectors = false;
         sink.time_travel = None;
         sink.path_template = None;

@@ -71,6 +71,7 @@ pub(super) fn sink_spec<'a>(
         mode: &sink.mode,
         key_is_unique: false,
         partition: &[],
+        inherits_metadata: false,
         deletion_vectors: false,
         time_travel: sink.time_travel,
         renamed: Vec::new(),

@@ -3,7 +3,7 @@
 //! `arrow-avro` decodes the blocks, but does not find them here: its reader ends silently at a
 //! truncated block, and ignores the sync markers.
 
-use super::limits::check_schema;
+use super::limits::{check_schema, has_possible_snappy_length};
 use super::unions;
 use crate::uuids::with_uuid_strings;
 use arrow::array::RecordBatch;
@@ -33,6 +33,8 @@ pub enum AvroFileError {
     /// The decoder's messages can quote values.
     #[error("is damaged: a block does not match its header; get the file again")]
     Damaged,
+    #[error("has a block whose null `fixed` values need more than 256 MiB; write smaller blocks")]
+    TooLarge,
     #[error(transparent)]
     Io(io::Error),
 }
@@ -54,6 +56,7 @@ pub struct AvroHeader {
     /// The size of the file's own header.
     size: u64,
     schema: SchemaRef,
+    is_snappy: bool,
 }
 
 pub(super) struct AvroBlock {
@@ -80,6 +83,7 @@ impl AvroHeader {
         check_schema(&schema).map_err(|why| AvroFileError::Header(why.to_owned()))?;
 
         unions::disable_shortcut(&mut schema);
+        let is_snappy = matches!(codec, Some(CompressionCodec::Snappy));
         let bytes = encode_header(&schema, codec, header.sync());
 
         let reader = builder().build(bytes.as_slice());
@@ -89,6 +93,7 @@ impl AvroHeader {
             bytes,
             size: header.header_len(),
             schema: empty.schema(),
+            is_snappy,
         })
     }
 
@@ -115,11 +120,18 @@ impl AvroHeader {
         let records = u32::try_from(records).map_err(|_| AvroFileError::Damaged)?;
         let mut bytes = Vec::new();
         let size = read_count(file, &mut bytes)? + SYNC_BYTES as u64;
+        let data_start = bytes.len();
         if (file.take(size).read_to_end(&mut bytes)? as u64) < size {
             return Err(AvroFileError::Truncated);
         }
 
         if bytes.last_chunk::<SYNC_BYTES>() != self.bytes.last_chunk() {
+            return Err(AvroFileError::Damaged);
+        }
+
+        let data = bytes.get(data_start..bytes.len() - SYNC_BYTES);
+        let data = data.unwrap_or_default();
+        if self.is_snappy && !data.is_empty() && !has_possible_snappy_length(data) {
             return Err(AvroFileError::Damaged);
         }
         Ok(Some(AvroBlock { records, bytes }))
@@ -137,7 +149,10 @@ impl AvroHeader {
 
         match (reader.next(), reader.next()) {
             (Some(Ok(batch)), None) if batch.num_rows() == block.records as usize => {
-                with_contract_types(batch).map_err(|_| AvroFileError::Damaged)
+                with_contract_types(batch).map_err(|error| match error {
+                    ArrowError::MemoryError(_) => AvroFileError::TooLarge,
+                    _ => AvroFileError::Damaged,
+                })
             }
             (None, _) if block.records == 0 => Ok(RecordBatch::new_empty(self.schema.clone())),
             _ => Err(AvroFileError::Damaged),

@@ -4,6 +4,7 @@
 //! so it returns wrong rows for a damaged block. Its decoder for other unions checks the index.
 //! [`disable_shortcut`] makes it use that decoder for all unions, and [`flatten`] converts the result.
 
+use super::limits::check_nulls;
 use crate::uuids::{uuid_strings, with_converted_children};
 use arrow::array::{
     Array, ArrayRef, AsArray, Int32Array, RecordBatch, StringArray, StructArray, UnionArray,
@@ -80,6 +81,8 @@ fn spread(union: &UnionArray, id: i8, values: &ArrayRef) -> Result<ArrayRef, Arr
     if values.len() == union.len() {
         return Ok(Arc::clone(values));
     }
+
+    check_nulls(values.data_type(), union.len().saturating_sub(values.len()))?;
     if values.is_empty() {
         return Ok(new_null_array(values.data_type(), union.len()));
     }

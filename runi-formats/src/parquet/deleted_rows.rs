@@ -35,6 +35,29 @@ impl DeletedRows {
         kept.finish()
     }
 
+    /// The numbers in the file, from 1, of the `count` kept rows that follow the first `skip` ones.
+    pub(super) fn kept_numbers(&self, skip: usize, count: usize) -> Vec<u64> {
+        // Find the first position that has `skip` kept rows before it.
+        let (mut start, mut end) = (skip, skip.saturating_add(self.count()));
+        while start < end {
+            let middle = start.midpoint(end);
+            if middle - self.count_in(0..middle) < skip {
+                start = middle + 1;
+            } else {
+                end = middle;
+            }
+        }
+
+        let mut deleted = self.0.iter();
+        deleted.advance_to(start as u64);
+        let mut deleted = deleted.peekable();
+        (start as u64..u64::MAX)
+            .filter(|row| deleted.next_if_eq(row).is_none())
+            .take(count)
+            .map(|row| row + 1)
+            .collect()
+    }
+
     /// The union of these rows and the rows set in `more`.
     pub fn with(&self, more: &BooleanBuffer) -> Self {
         Self(

@@ -103,7 +103,9 @@ impl RowGroup {
     /// One batch as a piece of its source. Each batch can be read once.
     pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64) -> TypedPiece {
         let start = self.split.stored.start + self.range.start;
-        let before = start - self.split.file.deleted.count_in(0..start) + batch * self.batch_rows;
+        let deleted = &self.split.file.deleted;
+        let before = start - deleted.count_in(0..start) + batch * self.batch_rows;
+        let numbers = (deleted.count() > 0).then(|| deleted.kept_numbers(before, self.rows(batch)));
 
         let skips_columns = self.columns.len() < self.split.file.typed.layout.roots.len();
         let skipped = skips_columns.then(|| -> SkippedColumns {
@@ -116,6 +118,7 @@ impl RowGroup {
         let read = move || unread.take().map(|group| group.read(batch)).transpose();
         TypedPiece::new(typed, seq, before as u64 + 1, max_rows, Box::new(read))
             .with_skipped_columns(skipped)
+            .with_numbers(numbers)
     }
 
     fn read(&self, batch: usize) -> Result<RecordBatch, StorageError> {

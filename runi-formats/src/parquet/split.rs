@@ -5,7 +5,7 @@ use super::read::ParquetFile;
 use super::verification::{ChunkVerifier, ReliedFields};
 use crate::typed::guard::damaged;
 use crate::typed::{BatchLayout, guarded};
-use arrow::array::{BooleanBufferBuilder, RecordBatch};
+use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
@@ -80,27 +80,20 @@ impl ParquetSplit {
     }
 
     /// The mask of the rows that are neither deleted nor `rejected`; `None` means all rows.
-    /// `rejected` has positions among the rows of the file that are not deleted, from 0.
+    /// `rejected` has positions in the file, from 0.
     pub fn visible_rows(&self, rejected: Option<&DeletedRows>) -> Option<BooleanBuffer> {
         let deleted = &self.file.deleted;
         let live = (self.rows() < self.stored.len()).then(|| deleted.kept(self.stored.clone()));
 
-        let first = self.stored.start - deleted.count_in(0..self.stored.start);
-        let positions = first..first + self.rows();
-        let Some(rejected) = rejected.filter(|rows| rows.count_in(positions.clone()) > 0) else {
+        let Some(rejected) = rejected.filter(|rows| rows.count_in(self.stored.clone()) > 0) else {
             return live;
         };
 
-        let accepted = rejected.kept(positions);
-        let Some(live) = live else {
-            return Some(accepted);
-        };
-        let mut visible = BooleanBufferBuilder::new(live.len());
-        visible.append_n(live.len(), false);
-        for (row, is_accepted) in live.set_indices().zip(&accepted) {
-            visible.set_bit(row, is_accepted);
-        }
-        Some(visible.finish())
+        let accepted = rejected.kept(self.stored.clone());
+        Some(match live {
+            Some(live) => &live & &accepted,
+            None => accepted,
+        })
     }
 
     /// Decodes the rows of `mask`, which must exclude the deleted rows, in batches of at most

@@ -399,11 +399,12 @@ impl TypedFile {
     }
 
     /// Converts a batch of the file to the schema of the contract. `first` is the number of its
-    /// first row, from 1.
+    /// first row, from 1. If the rows are not consecutive, `numbers` has that of each row.
     fn decode(
         &self,
         read: RecordBatch,
         first: u64,
+        numbers: Option<Vec<u64>>,
         skipped: Option<DeferredColumns>,
     ) -> Result<DecodedBatch, StorageError> {
         let records = read.num_rows() as u64;
@@ -412,6 +413,7 @@ impl TypedFile {
             batch: read,
             skipped,
             first,
+            numbers,
             file_level_cells: self.layout.file_level_cells.clone(),
         };
         let chunk = SourceChunk {
@@ -442,6 +444,8 @@ pub(crate) struct TypedPiece {
     seq: u64,
     /// The number of its first row in the file, from 1.
     number: u64,
+    /// The number of each row instead, if the file has deleted rows.
+    numbers: Option<Vec<u64>>,
     max_rows: usize,
     read: ReadBatch,
     /// The rest of a batch that was divided.
@@ -463,6 +467,7 @@ impl TypedPiece {
             file,
             seq,
             number,
+            numbers: None,
             max_rows,
             read,
             waiting: VecDeque::new(),
@@ -473,6 +478,10 @@ impl TypedPiece {
 
     pub(crate) fn with_skipped_columns(self, skipped: Option<SkippedColumns>) -> Self {
         Self { skipped, ..self }
+    }
+
+    pub(crate) fn with_numbers(self, numbers: Option<Vec<u64>>) -> Self {
+        Self { numbers, ..self }
     }
 }
 
@@ -498,12 +507,13 @@ impl SourcePiece for TypedPiece {
             let rows = self.position..self.position + batch.num_rows();
             self.position = rows.end;
             let first = self.number + rows.start as u64;
+            let numbers = self.numbers.as_ref().map(|all| all[rows.clone()].to_vec());
             let skipped = self.skipped.clone().map(|read| DeferredColumns {
                 read,
                 rows,
                 complete: OnceLock::new(),
             });
-            file.decode(batch, first, skipped).map(Some)
+            file.decode(batch, first, numbers, skipped).map(Some)
         })
     }
 }
@@ -514,6 +524,8 @@ struct TypedRecords {
     batch: RecordBatch,
     skipped: Option<DeferredColumns>,
     first: u64,
+    /// The number of each row, if they do not count up from `first`.
+    numbers: Option<Vec<u64>>,
     file_level_cells: Vec<RawCell>,
 }
 
@@ -568,7 +580,10 @@ impl RawRecords for TypedRecords {
     }
 
     fn number(&self, row: usize) -> u64 {
-        self.first + row as u64
+        match &self.numbers {
+            Some(numbers) => numbers[row],
+            None => self.first + row as u64,
+        }
     }
 
     fn line(&self, _: usize) -> Option<u64> {

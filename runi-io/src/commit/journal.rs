@@ -59,10 +59,12 @@ pub struct CommitJournal {
 }
 
 /// The commits that were completed for other runs.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct RecoveredCommits {
     /// The slugs of their scenarios; empty if the run has no record.
     pub completed: Vec<String>,
+    /// The records that were added to the run log for these runs.
+    pub records: Vec<RunRecord>,
     /// The outputs of these runs that had write conflicts, with the slugs of their scenarios.
     pub conflicts: Vec<(String, UnwrittenRecord)>,
     /// The commits that cannot be completed now. They only block scenarios that use their
@@ -487,6 +489,7 @@ fn complete(
     }
 
     recovered.completed.push(slug);
+    recovered.records.extend(record.clone());
     Ok(record)
 }
 
@@ -510,7 +513,7 @@ fn logged_record(
 }
 
 /// The result of [`sweep`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct SweepReport {
     /// Commits of other runs.
     pub commits: RecoveredCommits,

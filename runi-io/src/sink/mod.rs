@@ -46,6 +46,8 @@ pub struct SinkSpec<'a> {
     pub key_is_unique: bool,
     /// The partition columns of a Delta table or a directory of files.
     pub partition: &'a [String],
+    /// Whether only the workspace asks for the metadata columns, and the sink has no `metadata=`.
+    pub inherits_metadata: bool,
     /// Whether to enable deletion vectors on a Delta table.
     pub deletion_vectors: bool,
     /// The retention period to set for the old versions of a Delta table.
@@ -151,6 +153,7 @@ impl<'a> SinkSpec<'a> {
                 .collect(),
             key_is_unique: sink.has_unique_key(),
             partition: &sink.partition,
+            inherits_metadata: sink.inherits_metadata,
             deletion_vectors: sink.deletion_vectors,
             time_travel: sink.time_travel,
             dataset: DatasetSpec::anonymous(sink.mode.clone()),

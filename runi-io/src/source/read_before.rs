@@ -72,6 +72,8 @@ pub struct ReadBefore {
     pub only_merges: bool,
     /// Whether all sinks also have `delete=`, so that a deleted row can be removed.
     pub applies_deletes: bool,
+    /// The number of sinks that already have some of the changes after [`Self::versions`].
+    pub sinks_ahead: usize,
     files: ReadFiles,
     privacy: SourcePrivacy,
     /// The workspace.

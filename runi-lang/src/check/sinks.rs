@@ -490,6 +490,7 @@ fn check_sink(
             partition,
             metadata: endpoint.metadata && !is_quarantine,
             record_lineage: false,
+            inherits_metadata: false,
             deletion_vectors: endpoint.deletion_vectors,
             time_travel: endpoint.time_travel,
             has_inferred_contract: entry.is_some() && declared.is_none(),

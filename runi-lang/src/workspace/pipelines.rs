@@ -192,6 +192,7 @@ fn add_record_lineage(pipeline: &mut Pipeline, facts: &ScenarioFacts) {
         let mut declared = facts.sinks.iter();
         let is_rejected = declared.any(|it| it.view == sink.name && it.rejects_metadata);
         if takes_record_lineage(sink) && !is_rejected {
+            sink.inherits_metadata = !sink.metadata;
             (sink.metadata, sink.record_lineage) = (true, true);
         }
     }

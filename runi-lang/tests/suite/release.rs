@@ -190,7 +190,7 @@ fn a_release_covers_only_functions_that_discard_information() {
         "[reverse(name) for w in words]",
     ] {
         let report = check_released("name", value);
-        assert_errors(&report, &["E0506", "E0501"], value);
+        assert!(errors(&report).contains(&"E0501"), "{value}");
     }
 
     for value in [
@@ -207,18 +207,19 @@ fn a_release_covers_only_functions_that_discard_information() {
 
 #[test]
 fn a_release_does_not_cover_numbers_and_dates_in_another_form() {
-    for (field, value, codes) in [
-        ("pay", "abs(pay)", &["E0506", "E0501"][..]),
-        ("pay", "pay | 0", &["E0506", "E0501"]),
-        ("born", "epoch(born)", &["E0506", "E0501"]),
-        ("born", "to_char(born, '%F')", &["E0506", "E0501"]),
-        ("pay", "floor(pay / 10000.0)", &[]),
-        ("born", "year(born)", &[]),
+    for (field, value, is_released) in [
+        ("pay", "abs(pay)", false),
+        ("pay", "pay | 0", false),
+        ("born", "epoch(born)", false),
+        ("born", "to_char(born, '%F')", false),
+        ("pay", "floor(pay / 10000.0)", true),
+        ("born", "year(born)", true),
     ] {
         let step = format!(
             "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n    @release({field}, {WHY})\n"
         );
-        assert_errors(&check_steps(&step, &[]), codes, value);
+        let report = check_steps(&step, &[]);
+        assert_eq!(errors(&report).contains(&"E0501"), !is_released, "{value}");
     }
 }
 

@@ -65,6 +65,9 @@ pub struct SinkNode {
     /// Whether the metadata columns include the row's origin, as with `[lineage] records = true`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub record_lineage: bool,
+    /// Whether only the workspace asks for the metadata columns, and the sink has no `metadata=`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_metadata: bool,
     /// Whether a Delta table uses deletion vectors instead of rewriting files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletion_vectors: bool,

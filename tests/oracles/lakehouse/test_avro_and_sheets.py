@@ -231,7 +231,12 @@ def doubling_record(depth):
 
 
 @pytest.mark.parametrize(
-    "type", [doubling_record(30), {"type": "array", "items": "null"}]
+    "type",
+    [
+        doubling_record(30),
+        {"type": "array", "items": "null"},
+        ["null", {"type": "fixed", "name": "Wide", "size": 2_000_000_000}],
+    ],
 )
 def test_an_avro_schema_cannot_be_a_bomb(workspace, type):
     write_avro(workspace.root / "in.avro", [ID, {"name": "bomb", "type": type}], [])
@@ -239,6 +244,31 @@ def test_an_avro_schema_cannot_be_a_bomb(workspace, type):
     assert "cannot be read as Avro" in read(
         workspace, 'type=avro, path="in.avro"', "id int64", exit=1
     )
+
+
+def test_avro_nulls_cannot_be_a_bomb(workspace):
+    wide = ["null", {"type": "fixed", "name": "Wide", "size": 1_000_000}]
+    records = [{"id": 1, "bomb": None}] * 300
+    write_avro(
+        workspace.root / "in.avro", [ID, {"name": "bomb", "type": wide}], records
+    )
+
+    assert "E0803" in read(workspace, 'type=avro, path="in.avro"', "id int64", exit=1)
+
+
+def test_a_snappy_block_cannot_claim_gigabytes(workspace, tmp_path):
+    path = workspace.root / "in.avro"
+    write_avro(path, [ID], [])
+    header = path.read_bytes().replace(b"\x08null", b"\x0csnappy")
+    # One record in 9 bytes: the length 2³² - 1, and a checksum.
+    path.write_bytes(header + b"\x02\x12\xff\xff\xff\xff\x0f\0\0\0\0" + header[-16:])
+
+    limited = tmp_path / "limited-runi"
+    limited.write_text(f'#!/bin/sh\nulimit -d 3000000\nexec "{workspace.runi}" "$@"\n')
+    limited.chmod(0o755)
+    workspace.runi = str(limited)
+
+    assert "E0803" in read(workspace, 'type=avro, path="in.avro"', "id int64", exit=1)
 
 
 @pytest.mark.parametrize("argument", ["sheetname", "filename"])

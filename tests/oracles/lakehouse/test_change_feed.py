@@ -1,6 +1,7 @@
 """`since=last` replicates the updates and deletes that delta-rs makes in a table."""
 
 import random
+import shutil
 
 import pyarrow
 import pytest
@@ -38,6 +39,11 @@ class Replica(Workspace):
 
     def put(self, ids, **options):
         write_deltalake(self.root / "t", rows(ids, "new"), **options)
+
+    def add_sink(self):
+        sink = 'path="other", name=other, contract=Row, mode=merge, delete="gone"'
+        feature = self.read("features/f.dsl").rstrip()
+        self.write("features/f.dsl", f"{feature}\n  @sink(type=delta, {sink})\n")
 
     def table(self):
         return DeltaTable(self.root / "t")
@@ -127,6 +133,63 @@ def test_an_update_needs_the_feed_and_a_merge(runi, tmp_path, properties, sink):
     replica.table().update(new_values={"v": "edited"}, predicate="id = 1")
 
     replica.assert_fails("--full-refresh")
+
+
+def test_sinks_at_different_checkpoints_converge(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.add_sink()
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 1")
+    replica.put([50], mode="append")
+    replica.run("run")
+    replica.run("table", "restore", "other", "--to", "0", "--yes")
+
+    replica.table().update(new_values={"v": "new"}, predicate="id = 1")
+    replica.table().delete("id = 50")
+
+    replica.assert_catches_up()
+    assert replica.rows("other") == replica.rows("t")
+
+
+@pytest.mark.parametrize("cause", ["recreated source", "new sink"])
+def test_a_reread_never_skips_a_delete(runi, tmp_path, cause):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+
+    if cause == "new sink":
+        replica.table().delete("id = 1")
+        replica.add_sink()
+    else:
+        shutil.rmtree(tmp_path / "t")
+        replica.put([9], configuration=FEED)
+    replica.assert_fails("skips its deletes")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    assert replica.rows("copy") == replica.rows("t")
+
+
+def test_a_new_sink_catches_up_with_an_unchanged_source(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+
+    replica.add_sink()
+
+    replica.assert_catches_up()
+    assert replica.rows("other") == replica.rows("t")
+
+
+def test_rows_without_a_checkpoint_are_only_kept_on_request(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    write_deltalake(tmp_path / "copy", rows([9], "old"))
+    replica.assert_fails("skips its deletes")
+
+    replica.run("run", "copy", "--accept-gaps")
+
+    assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2, 9]
 
 
 def test_vacuumed_changes_fail(runi, tmp_path):

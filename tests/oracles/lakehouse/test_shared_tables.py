@@ -410,6 +410,21 @@ def test_commit_timestamps_rise_whatever_the_clock_says(table):
     assert table.source_rows(', timestamp="2090-01-01"') == rows("a")
 
 
+def test_record_lineage_adds_columns_only_if_the_sink_asks_for_them(table):
+    table.create(rows("a"))
+    table.write(
+        "Runi.toml", '[workspace]\nname = "shared"\n\n[lineage]\nrecords = true\n'
+    )
+
+    assert "`metadata=false`" in table.rejects(rows("b"), "mode=merge")
+
+    table.load(rows("b"), "mode=merge, metadata=false")
+    assert table.rows() == rows("b")
+
+    table.load(rows("c"), "mode=merge, metadata=true")
+    assert table.rows()[0]["_runi_source_row"] == 1
+
+
 def test_an_unsupported_feature_is_named(table):
     table.create(rows("a"))
     table.require_features("domainMetadata", "fromTheFuture", "rowTracking")

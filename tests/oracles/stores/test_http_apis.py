@@ -1,6 +1,8 @@
 """Sources that read paginated HTTP APIs."""
 
 import json
+import signal
+import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -390,3 +392,107 @@ def test_an_error_message_is_not_a_record(api, client, first, second):
     client.define(api.url, ", next=link")
 
     client.fails("E2106", "reports an error")
+
+
+NOT_FOUND = (404, {}, "")
+NEXT_LINK = {"Link": '</items?page=2>; rel="next"'}
+
+
+def serve(api, client, arguments, pages):
+    """Serves `pages` as `?page=1` and so on, and 404 after them."""
+    numbered = {str(number): it for number, it in enumerate(pages, 1)}
+    api.respond = lambda query: numbered.get(query["page"], NOT_FOUND)
+    client.define(f"{api.url}?page=1", f", root=data{arguments}")
+
+
+@pytest.mark.parametrize("end", [NOT_FOUND, ""], ids=["404", "empty body"])
+@pytest.mark.parametrize(
+    ("arguments", "headers", "fields"),
+    [
+        ("", NEXT_LINK, {}),
+        (", next=onward", {}, {"onward": "/items?page=2"}),
+        (", next=onward, cursor=page", {}, {"onward": 2}),
+        (", page=page", NEXT_LINK, {}),
+        (", page=page", {}, {"has_more": True}),
+    ],
+)
+def test_an_announced_page_must_arrive(api, client, arguments, headers, fields, end):
+    serve(api, client, arguments, [(200, headers, fields | {"data": RECORDS}), end])
+
+    client.fails("E2106", "announced")
+
+
+@pytest.mark.parametrize("end", [NOT_FOUND, "", {"data": []}])
+@pytest.mark.parametrize(
+    ("headers", "fields"),
+    [
+        ({"X-Total-Count": 6}, {}),
+        ({"X-Total-Pages": 3}, {}),
+        ({}, {"total": 6, "count": 2}),
+        ({}, {"meta": {"total_pages": 3}}),
+    ],
+)
+def test_an_announced_total_must_be_reached(api, client, headers, fields, end):
+    pages = [(200, headers, fields | {"data": RECORDS[at : at + 2]}) for at in (0, 2)]
+    serve(api, client, ", page=page", [*pages, end])
+
+    client.fails("E2106", "announced")
+
+
+@pytest.mark.parametrize(
+    ("first", "last"),
+    [
+        ({"total": 9}, {"total": 7}),
+        ({"count": 3}, {"count": 4}),
+        ({"total": 250}, {"total": 900}),
+        ({"total": 900, "total_count": 7}, {"total": 900, "total_count": 7}),
+        ({"total": 900}, {"total": 900, "has_more": False}),
+        ({"summary": {"total": 900}}, {"summary": {"total": 900}}),
+        ({"errors": []}, {"errors": None}),
+    ],
+    ids=["shrunk", "page count", "page sum", "sum", "flag", "unrelated", "no errors"],
+)
+def test_a_complete_download_is_accepted(api, client, first, last):
+    pages = [first | {"data": RECORDS[:3]}, last | {"data": RECORDS[3:]}]
+    serve(api, client, ", page=page", pages)
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize(
+    ("respond", "query"), [(by_offset, "skip=6"), (by_number, "page=2")]
+)
+def test_a_download_can_start_at_a_later_page(api, client, respond, query):
+    api.respond = respond
+    client.define(f"{api.url}?{query}", PAGINATIONS[respond])
+
+    assert client.records() == RECORDS[6:]
+
+
+def test_errors_beside_the_records_fail(api, client):
+    first = {"data": RECORDS[:3], "next": "/items?page=2"}
+    partial = {"data": RECORDS[3:4], "errors": [{"message": "timeout"}]}
+    serve(api, client, ", next=next", [first, partial])
+
+    client.fails("E2106", "reports an error")
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n["],
+    ids=["head", "body"],
+)
+def test_a_signal_stops_a_stalled_download(client, sent):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(60)
+        client.define(f"http://127.0.0.1:{server.getsockname()[1]}/items?all=1", "")
+        process = client.start("run")
+
+        with server.accept()[0] as connection:
+            connection.recv(4096)
+            connection.sendall(sent)
+            time.sleep(0.5)
+            process.send_signal(signal.SIGTERM)
+            output = client.finish(process, exit=None)
+
+    assert process.returncode != 0 and "did not stop in time" not in output, output

@@ -170,6 +170,14 @@ impl RunArgs {
         self.memory.unwrap_or_else(default_memory_limit)
     }
 
+    fn missing_requirements(&self) -> MissingRequirements {
+        if self.keep_going {
+            MissingRequirements::Allow
+        } else {
+            MissingRequirements::Reject
+        }
+    }
+
     /// Whether the command only shows what it would do.
     fn is_preview(&self) -> bool {
         self.dry_run || self.full_refresh && !self.yes
@@ -213,17 +221,14 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    let missing = if args.keep_going {
-        MissingRequirements::Allow
-    } else {
-        MissingRequirements::Reject
-    };
+    let missing = args.missing_requirements();
     let selectors = args.exclusions.apply(&selectors);
     let (workspace, mut selected) =
         workspace::select(global, &selectors, missing, args.format, shell)?;
     if !selected.is_ready() {
         if !args.is_preview() {
             let mut exports = TelemetryExporter::new(&workspace, &root, &selected.pipelines, shell);
+            exports.count_recovered(&recovered.records);
             send_alerts(&selected, &root, &mut exports, shell);
         }
         return Ok(workspace::exit_for_errors(&selected.errors));
@@ -256,6 +261,7 @@ pub(super) fn exec(
         return Ok(service::exec(pipeline, &options, shell));
     }
     let mut exports = TelemetryExporter::new(&workspace, &root, pipelines, shell);
+    exports.count_recovered(&recovered.records);
     if args.follow {
         let exit = follow::exec(pipelines, &options, is_json, &mut exports, global, shell);
         return Ok(exit);

@@ -132,6 +132,7 @@ impl Cluster {
             renamed: Vec::new(),
             key_is_unique: false,
             partition: &self.partition,
+            inherits_metadata: false,
             deletion_vectors: false,
             time_travel: None,
             dataset: DatasetSpec::anonymous(self.mode.clone()),

@@ -22,6 +22,7 @@ use object_store::{GetResult, ObjectStore, ObjectStoreExt};
 use runi_io::path::remote_address;
 use runi_io::{ErrorCategory, StorageError, if_found};
 use runi_model::error::with_causes;
+use serde::de::IgnoredAny;
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -68,7 +69,8 @@ pub(crate) async fn load(stores: &ObjectStores, path: &Path) -> DeltaResult<Opti
         return Ok(None);
     }
 
-    table.load().await?;
+    let loaded = table.load().await;
+    loaded.map_err(|error| with_damaged_entry(path, error))?;
     if let Some(newest) = unlisted_version(path, table.snapshot()?.version())? {
         table.load_version(newest).await?;
     }
@@ -97,7 +99,8 @@ pub(crate) async fn load_lazily(
         return Ok(None);
     }
 
-    let mut snapshot = Snapshot::try_new(&*log, None).await?;
+    let loaded = Snapshot::try_new(&*log, None).await;
+    let mut snapshot = loaded.map_err(|error| with_damaged_entry(path, error))?;
     if let Some(newest) = unlisted_version(path, snapshot.version())? {
         snapshot = Snapshot::try_new(&*log, Some(newest)).await?;
     }
@@ -111,6 +114,38 @@ pub(crate) async fn load_lazily(
         snapshot,
         entry,
     }))
+}
+
+/// Names the newest entry of a local log that is not valid JSON, which the library's `error` omits.
+fn with_damaged_entry(table: &Path, error: DeltaTableError) -> DeltaTableError {
+    if remote_address(table).is_some() || io_error(&error).is_some() {
+        return error;
+    }
+
+    let version = |file: std::fs::DirEntry| -> Option<u64> {
+        let name = file.file_name().into_string().ok()?;
+        name.strip_suffix(".json")?.parse().ok()
+    };
+    let files = std::fs::read_dir(table.join("_delta_log")).into_iter();
+    let mut versions: Vec<u64> = files.flatten().flatten().filter_map(version).collect();
+    versions.sort_unstable();
+
+    let is_damaged = |entry: &String| {
+        let path = table.join(entry);
+        path.is_file()
+            && std::fs::read(&path).is_ok_and(|text| {
+                let mut actions =
+                    serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
+                actions.any(|action| action.is_err())
+            })
+    };
+    match versions.into_iter().rev().map(entry_name).find(is_damaged) {
+        Some(entry) => DeltaTableError::generic(format!(
+            "its log entry `{entry}` is damaged and must be restored: {}",
+            message(&error)
+        )),
+        None => error,
+    }
 }
 
 /// The newest version, if it is after the `listed` one. Unlike the listing of an object store, that

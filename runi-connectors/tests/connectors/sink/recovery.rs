@@ -270,6 +270,12 @@ fn recover(root: &Path) -> Result<RecoveredCommits, StorageError> {
     runi_io::commit::recover(root, &file_connectors())
 }
 
+/// The records have the time of the recovery, so they cannot be compared.
+fn without_records(mut recovered: RecoveredCommits) -> RecoveredCommits {
+    recovered.records.clear();
+    recovered
+}
+
 /// The report after run 2 has been completed.
 fn completed() -> RecoveredCommits {
     RecoveredCommits {
@@ -295,7 +301,11 @@ const COMPLETED: [(RunStatus, usize, usize); 1] = [(RunStatus::Succeeded, 6, 0)]
 fn an_interrupted_commit_is_completed_after_any_step() {
     for step in 1..=STEPS {
         let root = died_after(step);
-        assert_eq!(sweep(root.path()).commits, completed(), "step {step}");
+        assert_eq!(
+            without_records(sweep(root.path()).commits),
+            completed(),
+            "step {step}"
+        );
         assert_eq!(runs(root.path()), [2; 6], "step {step}");
         assert_clean(root.path());
         assert_eq!(
@@ -614,7 +624,7 @@ fn another_workspace_is_only_recovered_with_a_signed_lock_and_journal() {
         assert_eq!(runs(root.path()), [1; 6]);
 
         // Its own workspace can still complete the commit.
-        assert_eq!(recover(root.path()).unwrap(), completed());
+        assert_eq!(without_records(recover(root.path()).unwrap()), completed());
         assert_eq!(runs(root.path()), [2; 6]);
     }
 }
@@ -653,7 +663,7 @@ fn later_rows_of_the_same_sink_do_not_hide_a_commit() {
     std::fs::remove_dir_all(root.path().join(".runi/runs")).unwrap();
     commit_outputs(root.path(), staged(root.path(), 3)).unwrap();
     std::fs::write(&journal, text).unwrap();
-    assert_eq!(sweep(root.path()).commits, completed());
+    assert_eq!(without_records(sweep(root.path()).commits), completed());
     assert_eq!(runs(root.path()), [3; 6], "no file of a table is missing");
 }
 
@@ -721,7 +731,11 @@ fn a_moved_workspace_completes_its_commit() {
         // machine.
         let other = tempdir().unwrap();
         drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
-        assert_eq!(sweep(&moved).commits, completed(), "step {step}");
+        assert_eq!(
+            without_records(sweep(&moved).commits),
+            completed(),
+            "step {step}"
+        );
         assert_eq!(runs(&moved), [2; 6], "step {step}");
         assert!(
             std::fs::read_to_string(&outside)
@@ -747,7 +761,11 @@ fn a_workspace_that_was_restored_to_its_own_path_completes_its_commit() {
         std::fs::remove_dir_all(root.path()).unwrap();
         std::fs::rename(&backup, root.path()).unwrap();
 
-        assert_eq!(sweep(root.path()).commits, completed(), "step {step}");
+        assert_eq!(
+            without_records(sweep(root.path()).commits),
+            completed(),
+            "step {step}"
+        );
         assert_eq!(runs(root.path()), [2; 6], "step {step}");
     }
 }
@@ -771,7 +789,7 @@ fn a_copy_of_a_workspace_completes_a_commit_only_inside_of_itself() {
     };
     let (root, home) = (died_after(3), tempdir().unwrap());
     let copy = copied(root.path(), home.path());
-    assert_eq!(sweep(&copy).commits, completed());
+    assert_eq!(without_records(sweep(&copy).commits), completed());
     assert_eq!(runs(&copy), [2; 6]);
     assert_ne!(
         runs(root.path()),

@@ -103,6 +103,7 @@ pub(crate) fn spec<'a>(
         mode: &OVERWRITE,
         key_is_unique: false,
         partition: &[],
+        inherits_metadata: false,
         deletion_vectors: false,
         time_travel: None,
         renamed: Vec::new(),

@@ -61,6 +61,19 @@ pub(crate) struct SourceCheckpoint {
 }
 
 impl SourceCheckpoint {
+    /// Whether it may cover rows that are not in the version of a Delta table that `current` has.
+    pub(in crate::run) fn has_rows_outside(&self, current: Option<&Self>) -> bool {
+        let Some(read) = self.version else {
+            return self.cursor.is_some();
+        };
+
+        !current.is_some_and(|current| {
+            let both = self.identity.as_ref().zip(current.identity.as_ref());
+            both.is_some_and(|(then, now)| then.matches(now))
+                && current.version.map(|now| now.version) == Some(read.version)
+        })
+    }
+
     /// Whether it was made with the `since=` of `source`.
     fn has_cursor_of(&self, source: &SourceNode) -> bool {
         match (&self.cursor, &source.since) {

@@ -327,3 +327,27 @@ fn an_invariant_of_a_nested_field_is_rejected() {
         .fails()
         .errors_contain(&["column `s` of the table has `delta.invariants`"]);
 }
+
+#[test]
+fn a_record_number_counts_the_deleted_rows_of_its_file() {
+    let copy = r#"
+Scenario: Copy
+  @source(type=delta, path="out/stock", contract=Stock) as stock
+  @sink(type=csv, path="out/copy.csv")
+"#;
+    let fixture = fixture(&format!("{FEATURE}{copy}"));
+    assert_eq!(load(&fixture, "0,6,-1\n1,6,-1\n50,6,-1\n"), "97,97");
+
+    fixture.write(
+        "Runi.toml",
+        "[workspace]\nname = \"test\"\nedition = \"2026\"\n\n[lineage]\nrecords = true\n",
+    );
+    fixture.run_scenario("copy").succeeds();
+
+    let copied = fixture.text("out/copy.csv");
+    assert_eq!(copied.lines().count(), 98);
+    for line in copied.lines().skip(1) {
+        let id: u64 = line.split(',').next().unwrap().parse().unwrap();
+        assert!(line.ends_with(&format!(",{}", id + 1)), "{line}");
+    }
+}

@@ -36,7 +36,7 @@ impl Chain {
              @sink({location}, contract=Stored{mode})\n  \
              @sink(type=json, path=\"rejected.jsonl\", on=invalid)\n\n\
              Scenario: Export\n  @source({location}, contract=Read) as stored\n  \
-             @sink(type=csv, path=\"out.csv\")\n  \
+             @sink(type=csv, path=\"out.csv\", allow_empty=true)\n  \
              @sink(type=json, path=\"invalid.jsonl\", on=invalid)\n"
         );
         let chain = Self {
