@@ -305,6 +305,7 @@ impl Agent {
             address: self.options.executor_address.clone().unwrap_or_default(),
             labels: self.options.labels.clone().into_iter().collect(),
             taints: self.options.taints.clone(),
+            can_inspect: true,
         };
 
         let mut orders = self

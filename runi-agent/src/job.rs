@@ -1,5 +1,5 @@
-//! Erasures and replays, which differ from other runs only in how the slice receives its request
-//! and reports its result.
+//! Erasures, replays and inspections, which differ from other runs only in how the slice receives
+//! its request and reports its result.
 
 use crate::health::with_ids;
 use crate::mount_plan::MountPlan;
@@ -7,7 +7,7 @@ use crate::outcome::AttemptOutcome;
 use prost::Message;
 use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
-use runi_api::v1::{JobOutput, Run, Start, UsedDirectory};
+use runi_api::v1::{Job, JobOutput, Run, Start, UsedDirectory};
 use runi_model::data_directory::{DataDirectory, working_directory};
 use runi_model::ir::Pipeline;
 use runi_model::slice_report::JobReport;
@@ -18,7 +18,11 @@ pub const JOB_REQUEST: &str = "job";
 
 /// The job-specific arguments of the slice's command.
 pub(crate) fn command(run: &Run) -> Vec<&str> {
-    vec!["job", "--id", &run.id, "--herd", &run.herd]
+    let mut command = vec!["job", "--id", run.id.as_str(), "--herd", run.herd.as_str()];
+    if run.job() == Job::Inspection {
+        command.extend(["--inspect", run.scenario.as_str()]);
+    }
+    command
 }
 
 /// The arguments that tell a job which data it cannot reach.

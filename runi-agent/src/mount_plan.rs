@@ -4,7 +4,7 @@ use crate::error::MountError;
 use crate::health::store_inherited_ids;
 use crate::ownership::{ForeignDatasets, owner};
 use crate::slice::{Mount, SPILLS};
-use runi_api::v1::{Run, Start};
+use runi_api::v1::{Job, Run, Start};
 use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to, working_directory};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::ScenarioGraph;
@@ -82,6 +82,12 @@ impl<'a> MountPlanner<'a> {
         let mut plan = self.for_scenario(pipeline)?;
         self.protect_foreign_datasets(&mut plan, &[pipeline]);
         self.check_hidden(&plan, &[pipeline])?;
+
+        if self.run.job() == Job::Inspection {
+            for mount in &mut plan.mounts {
+                mount.writable &= mount.target.ends_with(runi_state::DIRECTORY);
+            }
+        }
         Ok(plan)
     }
 
@@ -103,7 +109,12 @@ impl<'a> MountPlanner<'a> {
         for path in output_directories(pipeline, self.outputs) {
             let mut mount = self.mount(path, &self.allowed)?;
             mount.writable = true;
-            create(&mount.base, &mount.target)?;
+            if self.run.job() != Job::Inspection {
+                create(&mount.base, &mount.target)?;
+            } else if matches!(mount.target.try_exists(), Ok(false)) {
+                // A directory that cannot be read must fail the mount, and not look deleted.
+                continue;
+            }
             found.insert(mount.target.clone(), mount);
         }
 

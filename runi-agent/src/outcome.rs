@@ -4,10 +4,11 @@
 use crate::cgroups::SliceCgroups;
 use crate::slice::{NOT_ISOLATED, SIGNALLED};
 use runi_api::v1::run::State;
-use runi_api::v1::{IntervalRange, JobOutput, QuarantinedRow, SliceUsage};
+use runi_api::v1::{InspectionFindings, IntervalRange, JobOutput, QuarantinedRow, SliceUsage};
 use runi_model::diagnostics::kafka::BROKERS_UNREACHABLE;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
 use runi_model::record::RunRecord;
+use runi_model::slice_report::InspectionReport;
 use runi_telemetry::EndCause;
 use serde::Deserialize;
 use serde_json::Value;
@@ -45,6 +46,8 @@ pub(crate) struct AttemptOutcome {
     pub loaded_intervals: Vec<IntervalRange>,
     /// Set only for jobs.
     pub output: Option<JobOutput>,
+    /// Set only for inspections.
+    pub findings: Option<InspectionFindings>,
     /// Whether the run failed because a step's slice exited.
     pub has_lost_step: bool,
     /// Whether the slice never started, for a reason that another agent may not have.
@@ -111,6 +114,7 @@ impl AttemptOutcome {
             examples: examples(&output),
             stale_intervals: stale_intervals(&output),
             loaded_intervals: loaded_intervals(&output),
+            findings: findings(&output),
             has_lost_step,
             is_agent_fault: state == State::Failed && exit_code(status) == i32::from(NOT_ISOLATED),
             ..Self::failed(reason)
@@ -160,6 +164,15 @@ fn examples(output: &Value) -> Vec<QuarantinedRow> {
         .flatten()
         .map(example)
         .collect()
+}
+
+fn findings(output: &Value) -> Option<InspectionFindings> {
+    let report = InspectionReport::deserialize(output.get("inspection")?).ok()?;
+    Some(InspectionFindings {
+        is_missing: report.is_missing,
+        has_intervals: output["loaded_intervals"].is_array(),
+        modification: report.modification.unwrap_or_default(),
+    })
 }
 
 fn stale_intervals(output: &Value) -> Vec<String> {

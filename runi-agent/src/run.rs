@@ -17,7 +17,7 @@ use crate::{progress, usage};
 use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{
-    Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run, Start, Usage,
+    Attempt, GetArtifactRequest, Job, Override, ReportEndRequest, Resources, Run, Start, Usage,
 };
 use runi_http::RetryPolicy;
 use runi_model::data_directory::{available_to, working_directory};
@@ -134,6 +134,7 @@ pub(crate) async fn run(agent: &Agent, mut start: Start, cancelled: watch::Recei
         stale_intervals: end.stale_intervals,
         loaded_intervals: end.loaded_intervals,
         output: end.output,
+        findings: end.findings,
         is_agent_fault: end.is_agent_fault,
         usage: Some(usage),
         work: work.unwrap_or_default(),
@@ -166,6 +167,11 @@ fn check_inventory(
     pipelines: &[Pipeline],
     start: &mut Start,
 ) -> Result<Vec<TrackedDataset>, LaunchError> {
+    // An inspection reports a missing dataset, and must leave its marker for the next run.
+    if run.job() == Job::Inspection {
+        return Ok(Vec::new());
+    }
+
     let directories = available_to(&run.herd, &agent.options.data).into_iter();
     let directories: Vec<PathBuf> = directories.map(|directory| directory.path).collect();
 

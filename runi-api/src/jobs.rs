@@ -1,4 +1,4 @@
-//! Helpers for jobs: erasures and replays.
+//! Helpers for jobs: erasures, replays and inspections.
 
 use crate::v1::replay::Action;
 use crate::v1::{Job, StartJobRequest};
@@ -47,7 +47,7 @@ impl Job {
     #[must_use]
     pub fn label(self) -> &'static str {
         match self {
-            Self::NoJob | Self::Erasure => "",
+            Self::NoJob | Self::Erasure | Self::Inspection => "",
             Self::ErasurePreview => "(preview)",
             Self::Replay => "(replay)",
             Self::ReplayPreview => "(list of the quarantine)",

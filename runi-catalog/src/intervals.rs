@@ -147,6 +147,18 @@ impl IntervalLedger {
         self.observe([loaded, self.loaded.clone()].concat(), &stale);
     }
 
+    /// Replaces only the loaded intervals. Those that remain stay stale if they were.
+    pub fn observe_loaded(&mut self, loaded: Vec<IntervalRange>) {
+        let loaded = IntervalRange::merged(loaded);
+        let stale = self.stale.iter().flat_map(|range| {
+            let all = std::iter::successors(Some(range.first), |it| Some(it.next()));
+            all.take_while(move |it| *it <= range.last)
+        });
+
+        let stale: Vec<Interval> = stale.filter(|it| contains(&loaded, *it)).collect();
+        self.observe(loaded, &stale);
+    }
+
     /// Records the result of a run. One without an interval, a job, or a cancelled one has none.
     pub fn add_run(&mut self, run: &RunSummary) {
         let Ok(interval) = run.interval.parse::<Interval>() else {
@@ -390,6 +402,16 @@ mod tests {
 
         ledger.observe(vec![days(5, 5)], &[]);
         assert_eq!(ledger.missing(), [days(1, 2), days(4, 4), days(6, 6)]);
+    }
+
+    #[test]
+    fn a_deleted_day_is_missing_and_the_others_stay_stale() {
+        let mut ledger = IntervalLedger::default();
+        ledger.observe(vec![days(1, 4)], &[day(2), day(3)]);
+
+        ledger.observe_loaded(vec![days(1, 2), days(4, 4)]);
+        assert_eq!(ledger.state(day(3)), Some(IntervalState::Missing));
+        assert_eq!(ledger.stale(), [days(2, 2)]);
     }
 
     #[test]

@@ -193,6 +193,8 @@ impl ScenarioRuns {
             late: None,
             outdated: stored.outdated,
             intervals,
+            inspected: None,
+            inspection_error: None,
         }
     }
 }

@@ -31,9 +31,18 @@ pub struct RunOutcomes {
     /// Why a run would change the dataset, as a clause.
     pub outdated: Option<String>,
     pub intervals: IntervalLedger,
+    /// When a cluster last inspected the storage, if it has done so since `published`.
+    pub inspected: Option<SystemTime>,
+    /// Why the last inspection has failed.
+    pub inspection_error: Option<String>,
 }
 
 impl RunOutcomes {
+    /// When a run or an inspection of a cluster last checked the storage.
+    pub(crate) fn observed(&self) -> Option<SystemTime> {
+        self.published.max(self.inspected)
+    }
+
     fn has_data(&self) -> bool {
         self.exists.unwrap_or(self.published.is_some()) || self.intervals.has_loaded()
     }
@@ -175,8 +184,14 @@ impl DatasetStatus {
             let run = outcome.last.as_ref()?;
             Some(Self::new(Health::Warning, warning(run)?).in_run(&run.id))
         };
+        let uninspected = || {
+            let error = outcome.inspection_error.as_ref()?;
+            let reason = format!("its storage could not be inspected: {error}");
+            Some(Self::new(Health::Warning, reason))
+        };
         stale
             .or_else(warning)
+            .or_else(uninspected)
             .unwrap_or(Self::new(Health::Good, ""))
     }
 }
@@ -560,7 +575,7 @@ impl<'a> DatasetRow<'a> {
         }
     }
 
-    /// The status in a cluster, where only runs can inspect storage.
+    /// The status in a cluster, where only agents can inspect storage.
     #[must_use]
     pub fn status_to_api(&self, allows: Allows<'_>) -> api::DatasetStatus {
         let root = self.root_cause();
@@ -577,7 +592,7 @@ impl<'a> DatasetRow<'a> {
                 .filter(|_| may_read_runs)
                 .map(IntervalRange::to_api)
                 .collect(),
-            observed: self.outcome.published.map(Into::into),
+            observed: self.outcome.observed().map(Into::into),
         }
     }
 }

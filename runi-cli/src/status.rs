@@ -8,9 +8,12 @@ use runi_catalog::{Catalog, IntervalRange, RatedCatalog};
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{Runner, RunnerRequest, ScenarioPlan};
 use runi_engine::status::{ScenarioState, StaleReason, Status};
+use runi_io::commit::is_committing;
 use runi_io::run_log::{LogEntry, RunLog};
 use runi_lang::workspace::Workspace;
+use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
+use runi_model::slice_report::InspectionReport;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -117,17 +120,43 @@ pub(crate) fn loaded_intervals(
     options: &RunOptions,
 ) -> Option<Vec<IntervalRange>> {
     pipeline.interval?;
-    let spans = ScenarioState::load(pipeline, options).ok()?.spans();
+    Some(loaded_ranges(&ScenarioState::load(pipeline, options).ok()?))
+}
 
-    let loaded = spans.into_iter().filter(|span| span.code.is_some());
+fn loaded_ranges(state: &ScenarioState<'_>) -> Vec<IntervalRange> {
+    let loaded = state.spans().into_iter().filter(|span| span.code.is_some());
     let ranges = loaded.map(|span| IntervalRange {
         first: span.first,
         last: span.last,
     });
-    Some(IntervalRange::merged(ranges))
+    IntervalRange::merged(ranges)
 }
 
-fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions) -> StoredStatus {
+/// What has happened to the outputs of a scenario, and their intervals if they record any. Changed
+/// code and inputs are left out, because a cluster starts runs for them.
+pub(crate) fn inspect_outputs(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Result<(InspectionReport, Option<Vec<IntervalRange>>), CommandError> {
+    // The outputs of a killed run may be only partly published.
+    if is_committing(&options.root, "")? {
+        return Err(CommandError::environment(
+            "a commit is unfinished; the next run completes it",
+        ));
+    }
+
+    let state = ScenarioState::load(pipeline, options)?;
+    let has_intervals = pipeline.interval.is_some() && state.records_loads();
+    let loaded = has_intervals.then(|| loaded_ranges(&state));
+
+    let report = InspectionReport {
+        is_missing: state.has_missing_output(),
+        modification: state.modified_output()?.map(|reason| reason.to_string()),
+    };
+    Ok((report, loaded))
+}
+
+fn statuses(plan: &ScenarioPlan) -> impl Iterator<Item = (Option<Interval>, &Status)> {
     let planned = plan
         .runs
         .iter()
@@ -136,12 +165,15 @@ fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions)
         .held
         .iter()
         .map(|(interval, status)| (Some(*interval), status));
+    planned.chain(held)
+}
 
+fn stored_status(pipeline: &Pipeline, plan: &ScenarioPlan, options: &RunOptions) -> StoredStatus {
     let mut stored = StoredStatus {
         loaded: loaded_intervals(pipeline, options),
         ..StoredStatus::default()
     };
-    for (interval, status) in planned.chain(held) {
+    for (interval, status) in statuses(plan) {
         match (interval, status) {
             (None, Status::Fresh) => stored.exists = Some(true),
             (None, Status::Missing) => stored.exists = Some(false),

@@ -23,6 +23,7 @@ use runi_model::ir::{
     DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
     UpstreamSink, is_bucket, is_interval_template,
 };
+use runi_model::location_pattern::is_same_location;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
@@ -600,9 +601,8 @@ impl RowSearch<'_> {
         // The files of intervals share one state, but a database may have one for each table.
         let has_own_state =
             location.format.is_database() || !datasets.iter().any(|it| is_interval_template(it));
-        let own = own_dataset(location).filter(|own| {
-            has_own_state && datasets.iter().all(|it| trim_path(it) != trim_path(own))
-        });
+        let own = own_dataset(location)
+            .filter(|own| has_own_state && !datasets.iter().any(|it| is_same_location(it, own)));
 
         let mut found = FoundRows {
             is_written: self.is_written,
@@ -624,7 +624,7 @@ impl RowSearch<'_> {
 
         for path in indirect_datasets(location, self.options) {
             let mut known = own.iter().chain(datasets);
-            if known.any(|known| trim_path(known) == trim_path(&path)) {
+            if known.any(|known| is_same_location(known, &path)) {
                 continue;
             }
 
@@ -642,7 +642,7 @@ impl RowSearch<'_> {
 
     fn dataset(&self, path: &str) -> DatasetRead<'_> {
         let mut writers: Vec<&UpstreamSink> = self.sinks.iter().collect();
-        writers.retain(|sink| trim_path(&sink.path) == trim_path(path));
+        writers.retain(|sink| is_same_location(&sink.path, path));
 
         // The path may lead there through a link.
         let resolve = |path: &str| self.options.root.join(path).canonicalize().ok();

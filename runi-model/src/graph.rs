@@ -1,7 +1,8 @@
 //! The dependencies between scenarios.
 
-use crate::glob::{is_glob, literal_prefix, matcher, parents, trim_path};
+use crate::glob::{is_glob, literal_prefix, matcher, parents};
 use crate::ir::RecordFormat;
+use crate::location_pattern::LocationPattern;
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 use petgraph::visit::{Dfs, Reversed, Walker};
@@ -42,13 +43,12 @@ impl ScenarioGraph {
             .map(|(inputs, outputs)| (inputs, outputs.into_iter().collect()))
             .unzip();
 
-        let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        let mut writers = Writers::new();
         for (node, paths) in outputs.iter().enumerate() {
             for path in paths {
-                writers
-                    .entry(trim_path(path.as_ref()))
-                    .or_default()
-                    .push(node);
+                let location = LocationPattern::new(path.as_ref());
+                let outputs = writers.entry(location.canonical()).or_default();
+                outputs.push((node, location));
             }
         }
 
@@ -203,52 +203,62 @@ impl ScenarioGraph {
     }
 }
 
+/// The node and the location of each output, by [`LocationPattern::canonical`].
+type Writers = BTreeMap<String, Vec<(usize, LocationPattern)>>;
+
 /// The nodes that write any of the given inputs.
 fn writers_of<'a>(
     read: impl IntoIterator<Item = (&'a str, RecordFormat)>,
-    writers: &BTreeMap<&str, Vec<usize>>,
+    writers: &Writers,
 ) -> Vec<usize> {
-    let mut found = Vec::new();
-    for (path, format) in read {
-        let path = trim_path(path);
-        // A source can read some of the partitions of an output.
-        found.extend(
-            parents(path)
-                .filter_map(|parent| writers.get(parent))
-                .flatten(),
-        );
+    let mut nodes = Vec::new();
+    for (path, format) in read.into_iter().filter(|(path, _)| !path.is_empty()) {
+        let location = LocationPattern::new(path);
+        let path = location.canonical();
+        let is_in_account =
+            |(_, written): &(usize, LocationPattern)| written.may_share_account(&location);
 
-        if let Some(nodes) = writers.get(path) {
-            found.extend(nodes);
-        } else if is_glob(path) {
-            let Some(glob) = matcher(path) else { continue };
-            found.extend(
-                starting_with(literal_prefix(path), writers)
-                    .filter(|(written, _)| glob.is_match(written))
-                    .flat_map(|(_, nodes)| nodes),
-            );
-        } else {
+        // A source can read some of the partitions of an output.
+        let mut found: Vec<_> = parents(&path)
+            .filter_map(|parent| writers.get(parent))
+            .collect();
+
+        if let Some(outputs) = writers.get(&path)
+            && outputs.iter().any(is_in_account)
+        {
+            found.push(outputs);
+        } else if !is_glob(&path) {
             let directory = if path == "." {
                 String::new()
             } else {
-                format!("{path}/")
+                format!("{}/", path.trim_end_matches('/'))
             };
             found.extend(
                 starting_with(&directory, writers)
                     .filter(|(written, _)| format.has_file(written))
-                    .flat_map(|(_, nodes)| nodes),
+                    .map(|(_, outputs)| outputs),
+            );
+        } else if let Some(glob) = matcher(&path) {
+            found.extend(
+                starting_with(literal_prefix(&path), writers)
+                    .filter(|(written, _)| glob.is_match(written))
+                    .map(|(_, outputs)| outputs),
             );
         }
+
+        let outputs = found.into_iter().flatten();
+        let outputs = outputs.filter(|output| is_in_account(output));
+        nodes.extend(outputs.map(|(node, _)| *node));
     }
 
-    found
+    nodes
 }
 
 /// The outputs whose paths start with `prefix`. They are adjacent in the map.
 fn starting_with<'w>(
-    prefix: &'w str,
-    writers: &'w BTreeMap<&str, Vec<usize>>,
-) -> impl Iterator<Item = (&'w &'w str, &'w Vec<usize>)> {
+    prefix: &str,
+    writers: &'w Writers,
+) -> impl Iterator<Item = (&'w String, &'w Vec<(usize, LocationPattern)>)> {
     writers
         .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
         .take_while(move |(written, _)| written.starts_with(prefix))
@@ -289,6 +299,11 @@ mod tests {
             ("out/ab/day=1", "out/a", false),
             ("out", "out/a.csv", false),
             ("out", "outer/a.json", false),
+            ("s3://lake/t/", "s3a://lake/t", true),
+            ("s3a://lake/./t/*.json", "s3://lake/t/a.json", true),
+            ("az://x/t", "abfss://x@a.dfs.net/t", true),
+            ("abfs://x@a.dfs.net/t", "abfss://x@a.dfs.net/t/a.json", true),
+            ("abfss://x@b.dfs.net/t", "abfss://x@a.dfs.net/t", false),
         ] {
             let graph = ScenarioGraph::new([(vec![(read, JSON)], vec![]), (vec![], vec![written])]);
             assert_eq!(graph.upstream(0) == [1], depends, "{read} {written}");

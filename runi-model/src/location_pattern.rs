@@ -1,6 +1,8 @@
 //! Compares the locations of sources and sinks without listing any files.
 
 use crate::glob::matcher;
+use crate::ir::{canonical_address, storage_account};
+use std::cmp::Ordering;
 use std::fmt;
 
 /// The directory in which datasets keep their state, beside their rows.
@@ -8,6 +10,9 @@ pub const DATASET_STATE: &str = "_runi";
 
 /// A path or URL that may contain globs, `${start}` and `${end}`. It stands for everything that it
 /// matches, and for everything below that.
+///
+/// This is the identity of a dataset: all comparisons ignore the spelling, such as `s3a://` for
+/// `s3://`. `Display` keeps the scheme and the host as written, because its text is shown and stored.
 ///
 /// ```
 /// use runi_model::location_pattern::LocationPattern;
@@ -17,17 +22,39 @@ pub const DATASET_STATE: &str = "_runi";
 /// assert!(!daily.overlaps(&LocationPattern::new("out/*.json")));
 /// assert!(LocationPattern::new("out").contains(&daily));
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone)]
 pub struct LocationPattern {
     /// `/`, a scheme such as `s3://`, or empty for a relative path.
     root: String,
     segments: Vec<String>,
+    /// The Azure storage account. `az://` takes it from the settings, so `None` may be any.
+    account: Option<String>,
+    /// The text of an address that has several spellings.
+    spelling: Option<String>,
+}
+
+/// Whether two paths or addresses may be spellings of one location.
+#[must_use]
+pub fn is_same_location(one: &str, other: &str) -> bool {
+    LocationPattern::new(one).may_equal(&LocationPattern::new(other))
 }
 
 impl LocationPattern {
     /// Resolves `.` and `..` lexically.
     #[must_use]
     pub fn new(location: &str) -> Self {
+        let written = Self::parse(location);
+        match canonical_address(location) {
+            Some(canonical) => Self {
+                account: storage_account(location),
+                spelling: Some(written.to_string()),
+                ..Self::parse(&canonical)
+            },
+            None => written,
+        }
+    }
+
+    fn parse(location: &str) -> Self {
         let (root, path) = match crate::ir::scheme(location).and(location.split_once("://")) {
             Some((scheme, path)) => (format!("{}://", scheme.trim().to_ascii_lowercase()), path),
             None if location.starts_with('/') => ("/".to_owned(), location),
@@ -42,7 +69,49 @@ impl LocationPattern {
                 segments.push(segment.to_owned());
             }
         }
-        Self { root, segments }
+        Self::of_segments(root, segments)
+    }
+
+    fn of_segments(root: String, segments: Vec<String>) -> Self {
+        Self {
+            root,
+            segments,
+            account: None,
+            spelling: None,
+        }
+    }
+
+    /// The text that all spellings share, for matching globs and prefixes. It lacks the storage
+    /// account, so also ask [`Self::may_share_account`]. Never connect to it or store it.
+    #[must_use]
+    pub fn canonical(&self) -> String {
+        if self.is_relative() && self.segments.is_empty() {
+            return ".".to_owned();
+        }
+        format!("{}{}", self.root, self.segments.join("/"))
+    }
+
+    /// A key that is equal exactly if the locations are.
+    #[must_use]
+    pub fn key(&self) -> String {
+        let account = self.account.as_deref().unwrap_or_default();
+        format!("{account}@{}", self.canonical())
+    }
+
+    /// `false` only if both name a storage account, and these differ.
+    #[must_use]
+    pub fn may_share_account(&self, other: &Self) -> bool {
+        self.account.is_none() || other.account.is_none() || self.account == other.account
+    }
+
+    /// Like `==`, but an address without a storage account may be in that of the other.
+    #[must_use]
+    pub fn may_equal(&self, other: &Self) -> bool {
+        self.root == other.root && self.segments == other.segments && self.may_share_account(other)
+    }
+
+    fn identity(&self) -> (&str, &[String], Option<&str>) {
+        (&self.root, &self.segments, self.account.as_deref())
     }
 
     #[must_use]
@@ -75,14 +144,11 @@ impl LocationPattern {
         }
     }
 
-    /// The segments before the first one with a wildcard.
+    /// The segments before the first one with a wildcard, without the storage account.
     #[must_use]
     pub fn literal_prefix(&self) -> Self {
         let literal = self.segments.iter().take_while(|it| affixes(it).is_none());
-        Self {
-            root: self.root.clone(),
-            segments: literal.cloned().collect(),
-        }
+        Self::of_segments(self.root.clone(), literal.cloned().collect())
     }
 
     /// `None` for a root.
@@ -90,8 +156,8 @@ impl LocationPattern {
     pub fn parent(&self) -> Option<Self> {
         let (_, segments) = self.segments.split_last()?;
         Some(Self {
-            root: self.root.clone(),
-            segments: segments.to_vec(),
+            account: self.account.clone(),
+            ..Self::of_segments(self.root.clone(), segments.to_vec())
         })
     }
 
@@ -99,7 +165,7 @@ impl LocationPattern {
     /// before the first wildcard of a segment and after its last one is compared.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        if self.root != other.root {
+        if self.root != other.root || !self.may_share_account(other) {
             return false;
         }
 
@@ -118,7 +184,9 @@ impl LocationPattern {
     /// Whether this location begins with the very segments of `prefix`. Wildcards match nothing here.
     #[must_use]
     pub fn starts_with(&self, prefix: &Self) -> bool {
-        self.root == prefix.root && self.segments.starts_with(&prefix.segments)
+        self.root == prefix.root
+            && self.account == prefix.account
+            && self.segments.starts_with(&prefix.segments)
     }
 
     /// Whether everything that `other` refers to is at or below this location. Only `*`, `${start}`
@@ -127,14 +195,38 @@ impl LocationPattern {
     pub fn contains(&self, other: &Self) -> bool {
         let mut pairs = self.segments.iter().zip(&other.segments);
         self.root == other.root
+            && self.account == other.account
             && self.segments.len() <= other.segments.len()
             && pairs.all(|(own, other)| own == other || segment_contains(own, other))
     }
 }
 
+impl PartialEq for LocationPattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity() == other.identity()
+    }
+}
+
+impl Eq for LocationPattern {}
+
+impl PartialOrd for LocationPattern {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for LocationPattern {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.identity().cmp(&other.identity())
+    }
+}
+
 impl fmt::Display for LocationPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.root, self.segments.join("/"))
+        match &self.spelling {
+            Some(spelling) => f.write_str(spelling),
+            None => write!(f, "{}{}", self.root, self.segments.join("/")),
+        }
     }
 }
 
@@ -221,8 +313,28 @@ mod tests {
     }
 
     #[test]
+    fn spellings_of_an_address_are_one_dataset_but_keep_their_text() {
+        for (one, other) in [
+            ("s3a://lake/t", "s3://lake/./t/"),
+            ("gs://lake/t", "gs://lake//t/"),
+            ("abfs://x@a.dfs.net/t", "abfss://x@A.blob.net/t"),
+            ("postgres://127.0.0.1/db/s.t", "postgres://localhost/db/s.t"),
+        ] {
+            let [left, right] = [one, other].map(LocationPattern::new);
+            assert_eq!(left, right);
+            assert!(left.overlaps(&right) && left.contains(&right), "{one}");
+            assert_eq!(left.to_string(), one);
+        }
+
+        let [any, named] = ["az://x/t", "abfss://x@a.dfs.net/t"].map(LocationPattern::new);
+        assert!(any.may_equal(&named) && any.overlaps(&named) && !any.contains(&named));
+        assert_eq!(any.literal_prefix(), named.literal_prefix());
+    }
+
+    #[test]
     fn unrelated_locations_do_not_overlap() {
         for (left, right) in [
+            ("abfss://x@a.dfs.net/t", "abfss://x@b.dfs.net/t"),
             ("out/a", "out/ab"),
             ("out/a", "/out/a"),
             ("s3://lake/a", "gs://lake/a"),

@@ -2,6 +2,7 @@
 
 use crate::glob::trim_path;
 use crate::ir::{Pipeline, RowRoute};
+use crate::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A scenario shares only some of its datasets with an earlier one, but a run refreshes all of its
@@ -31,8 +32,8 @@ impl SharedDatasetError {
 /// The datasets of one full refresh. Only the first writer of each deletes its rows.
 #[derive(Debug, Default)]
 pub struct RefreshedDatasets<'a> {
-    /// The slugs by path.
-    first_writers: BTreeMap<&'a str, &'a str>,
+    /// The locations and the slugs, by [`LocationPattern::canonical`].
+    first_writers: BTreeMap<String, Vec<(LocationPattern, &'a str)>>,
 }
 
 impl<'a> RefreshedDatasets<'a> {
@@ -48,9 +49,12 @@ impl<'a> RefreshedDatasets<'a> {
     ) -> Result<BTreeSet<&'a str>, SharedDatasetError> {
         let (mut shared, mut own) = (Vec::new(), Vec::new());
         for path in paths {
-            match self.first_writers.get(path) {
-                Some(first) => shared.push((path, *first)),
-                None => own.push((path, slug)),
+            let location = LocationPattern::new(path);
+            let known = self.first_writers.get(&location.canonical());
+            let mut known = known.into_iter().flatten();
+            match known.find(|(other, _)| other.may_equal(&location)) {
+                Some((_, first)) => shared.push((path, *first)),
+                None => own.push(location),
             }
         }
 
@@ -64,7 +68,10 @@ impl<'a> RefreshedDatasets<'a> {
             });
         }
 
-        self.first_writers.extend(own);
+        for location in own {
+            let known = self.first_writers.entry(location.canonical());
+            known.or_default().push((location, slug));
+        }
         Ok(shared.into_iter().map(|(_, first)| first).collect())
     }
 }

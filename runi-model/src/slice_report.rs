@@ -23,6 +23,15 @@ pub struct JobReport {
     pub runs: Vec<RunRecord>,
 }
 
+/// What `runi job --inspect` prints as `inspection`, next to the `loaded_intervals`.
+#[derive(Serialize, Deserialize)]
+pub struct InspectionReport {
+    /// Whether an output of a scenario without intervals does not exist.
+    pub is_missing: bool,
+    /// Which output another tool has modified, as a clause.
+    pub modification: Option<String>,
+}
+
 /// The progress of a stream, printed as one JSON line per change. Each line supersedes the previous
 /// one.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -117,8 +117,8 @@ fn verdict(site: &PageContext<'_>, row: DatasetRow<'_>) -> Markup {
             None => {}
         }
         @if status.affected > 0 { p { "This affects " (plural(status.affected, "downstream dataset")) "." } }
-        @if let Some(observed) = outcome.published.filter(|_| site.is_cluster()) {
-            p { "A run last checked its storage " (ago(site, observed)) ". The status does not reflect later changes by other tools." }
+        @if let Some(observed) = outcome.observed().filter(|_| site.is_cluster()) {
+            p { "The cluster last checked its storage " (ago(site, observed)) ". The status does not reflect later changes by other tools." }
         }
         @if let Some((id, label)) = run { p { a href=(PageName::Run(id).file()) { (label) } } }
     } }

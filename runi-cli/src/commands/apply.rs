@@ -69,7 +69,7 @@ pub(super) fn exec(
         CommandError::usage(format!("`{}` is not a plan", path.display()))
             .hint("`runi plan --out FILE` writes one")
     })?;
-    plan::report_directories(&plan, global, shell);
+    plan::check_directories(&plan, global, shell)?;
     execute(&cluster, &plan, &args.options, shell)?.ok_or_else(stale_plan)
 }
 

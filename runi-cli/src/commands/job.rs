@@ -1,7 +1,8 @@
 //! Runs erasures and replays in a cluster.
 //!
 //! [`start`] submits a job and waits for it. An agent then starts `runi job` in a slice, which does
-//! the work of `runi privacy erase` or `runi replay` and returns its captured output.
+//! the work of `runi privacy erase` or `runi replay` and returns its captured output. The
+//! leader starts inspections by itself.
 
 use super::replay;
 use crate::artifact;
@@ -14,6 +15,7 @@ use crate::error::{CommandError, Exit};
 use crate::recovery::{RecoveryPolicy, recover};
 use crate::render::cluster::print_state;
 use crate::shell::{Shell, StatusTone};
+use crate::status::inspect_outputs;
 use crate::workspace;
 use clap::Args;
 use prost::Message;
@@ -61,6 +63,9 @@ pub(crate) struct JobArgs {
     /// Downstream scenario in another herd whose state this job cannot see
     #[arg(long)]
     pub unnotified_downstream: Vec<String>,
+    /// Scenario whose outputs to inspect
+    #[arg(long)]
+    pub inspect: Option<String>,
 }
 
 /// Whether a job modifies outputs.
@@ -191,12 +196,56 @@ pub(super) fn deployment_flags(workspace: &Workspace) -> String {
     )
 }
 
+/// Makes commands read the workspace from the job's verified artifact.
+fn with_artifact(
+    args: &JobArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<GlobalArgs, CommandError> {
+    let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
+    let files: Arc<dyn FileTree> =
+        Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
+    Ok(GlobalArgs {
+        files: Some(files),
+        ..global.clone()
+    })
+}
+
+/// Prints the state of a scenario's outputs for the agent.
+fn inspect(
+    scenario: &str,
+    args: &JobArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let context = JobContext {
+        global,
+        shell,
+        format: DataFormat::Human,
+        job: Some(args),
+    };
+    let (workspace, pipelines) = context.select(&[scenario.to_owned()])?;
+    let options = context.run_options(&workspace, &pipelines, JobAccess::Read)?;
+    let pipeline = pipelines.iter().find(|pipeline| pipeline.slug == scenario);
+    let pipeline = pipeline
+        .ok_or_else(|| CommandError::usage(format!("the artifact has no scenario `{scenario}`")))?;
+
+    let (inspection, loaded) = inspect_outputs(pipeline, &options)?;
+    let report = serde_json::json!({ "inspection": inspection, "loaded_intervals": loaded });
+    shell.print_file(&report.to_string());
+    Ok(Exit::Ok)
+}
+
 /// Runs a job in a slice. Remaining rows are part of its result, and do not count as a failure.
 pub(super) fn exec(
     args: &JobArgs,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    if let Some(scenario) = args.inspect.as_ref().filter(|_| global.slice.is_some()) {
+        return inspect(scenario, args, &with_artifact(args, global, shell)?, shell);
+    }
+
     let request = global
         .slice
         .as_ref()
@@ -204,13 +253,7 @@ pub(super) fn exec(
         .and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
     let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
 
-    let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
-    let files: Arc<dyn FileTree> =
-        Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
-    let global = GlobalArgs {
-        files: Some(files),
-        ..global.clone()
-    };
+    let global = with_artifact(args, global, shell)?;
     let recorder = Shell::recording(request.quiet);
     let context = JobContext {
         global: &global,

@@ -16,8 +16,10 @@ use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::manifest::{
     self, DEFAULT_ENVIRONMENT, Environment, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey,
 };
+use runi_model::diagnostics::cluster::FOREIGN_DIRECTORY;
 use runi_model::ir::RowRoute;
 use runi_model::location_pattern::LocationPattern;
+use runi_model::name::slug;
 use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, TrustPolicy, verify};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -99,23 +101,42 @@ pub(super) fn make(
     let artifact = artifact::open_or_build(source.artifact.as_ref(), global, shell)?;
     let plan = request_plan(cluster, &artifact, source, global, shell)?;
 
-    report_directories(&plan, global, shell);
+    check_directories(&plan, global, shell)?;
     warn_about_shared_outputs(&artifact, &plan, global, shell)?;
     Ok(plan)
 }
 
 /// Names the directories against which the cluster resolves relative paths. `runi up` uses its own
 /// workspace for all others too, whose scenarios would then read its files of the same name.
-pub(super) fn report_directories(plan: &Plan, global: &GlobalArgs, shell: &Shell) {
+///
+/// # Errors
+/// If one of them holds another workspace. Names are compared, because an artifact has no directory.
+pub(super) fn check_directories(
+    plan: &Plan,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let root = WorkingCopy::find(global.directory());
     for directory in &plan.working_directories {
         let path = Path::new(directory);
-        let is_other_workspace = path.join(manifest::FILE).exists()
-            && root.as_ref().is_some_and(|root| !is_same_path(root, path));
+        if let Some(owner) = workspace_name(path)
+            && slug(&owner) != slug(&plan.workspace)
+        {
+            let message = format!(
+                "the relative paths of `{}` would read and write the files of the workspace \
+                 `{owner}` in `{directory}`",
+                plan.workspace
+            );
+            return Err(CommandError::problems(message)
+                .hint("restart `runi up` with `--data HERD=DIR` for each herd of both workspaces")
+                .explained(FOREIGN_DIRECTORY.id));
+        }
 
-        if is_other_workspace {
+        let is_other_copy = path.join(manifest::FILE).exists()
+            && root.as_ref().is_some_and(|root| !is_same_path(root, path));
+        if is_other_copy {
             shell.warn(&format!(
-                "the cluster resolves relative paths against another workspace, `{directory}`, so \
+                "the cluster resolves relative paths against another directory, `{directory}`, so \
                  runs read and write its files instead of those here; restart `runi up` in this \
                  workspace, or give each herd a directory with `--data HERD=DIR`"
             ));
@@ -124,6 +145,14 @@ pub(super) fn report_directories(plan: &Plan, global: &GlobalArgs, shell: &Shell
             shell.status(StatusTone::Note, "Using", &text);
         }
     }
+    Ok(())
+}
+
+/// The name of the workspace in a directory. A manifest without one may be only a trust policy.
+fn workspace_name(directory: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(directory.join(manifest::FILE)).ok()?;
+    let parsed = manifest::read(manifest::FILE, &text);
+    parsed.has_name.then_some(parsed.manifest.name)
 }
 
 fn is_same_path(one: &Path, other: &Path) -> bool {

@@ -159,6 +159,8 @@ fn server_options(
                     keep: retention.keep_audit_records,
                 }),
         },
+        inspection_interval: (!args.inspections.no_inspections)
+            .then_some(Duration::from_secs(args.inspections.inspect_every.into())),
         issuer: args
             .issuer
             .as_ref()

@@ -79,7 +79,12 @@ impl Grant {
         }
     }
 
-    /// Different spellings of a location are the same grant.
+    /// Like `==`, but also across the spellings of an address, which a stored grant keeps.
+    fn is_equivalent(&self, other: &Self) -> bool {
+        self == other || self.covers(other) && other.covers(self)
+    }
+
+    /// Different spellings of a path are the same grant.
     fn read(grant: &ReadGrant, environment: &str) -> Self {
         let environment = grant.environment.as_deref().unwrap_or(environment);
         Self::Read {
@@ -160,14 +165,18 @@ impl DeployedHerd {
         if self.revoked.is_empty() {
             return BTreeSet::new();
         }
-        &self.declared_grants(environment) & &self.revoked
+
+        let mut withheld = self.declared_grants(environment);
+        withheld.retain(|grant| self.is_revoked(grant));
+        withheld
     }
 
     /// Puts the withheld grants of one grantee into effect, and returns them.
     pub(crate) fn restore(&mut self, grantee: &str, environment: &str) -> BTreeSet<Grant> {
         let mut restored = self.withheld(environment);
         restored.retain(|grant| grant.grantee() == grantee);
-        self.revoked.retain(|grant| !restored.contains(grant));
+        self.revoked
+            .retain(|grant| !restored.iter().any(|it| it.is_equivalent(grant)));
         restored
     }
 
@@ -203,7 +212,7 @@ impl DeployedHerd {
     }
 
     pub(crate) fn is_revoked(&self, grant: &Grant) -> bool {
-        self.revoked.contains(grant)
+        self.revoked.iter().any(|it| it.is_equivalent(grant))
     }
 }
 
@@ -295,7 +304,28 @@ mod tests {
     #[test]
     fn a_revoked_grant_does_not_come_back_in_another_form() {
         assert!(readable_after(&[&["out/a"], &[], &["./out/a/"]]).is_empty());
+        assert!(readable_after(&[&["s3://lake/a"], &[], &["s3a://lake/a"]]).is_empty());
         assert!(readable_after(&[&["out"], &[], &["out", "out/a"], &["out"]]).is_empty());
+    }
+
+    #[test]
+    fn a_grant_is_restored_in_any_spelling() {
+        let declare = |location: &str| Herd {
+            readers: vec![ReadGrant {
+                herd: "web".to_owned(),
+                environment: None,
+                location: location.to_owned(),
+            }],
+            ..Herd::default()
+        };
+        let mut deployed = DeployedHerd::default()
+            .redeclared(Some(declare("s3://lake/a")), "prod")
+            .redeclared(None, "prod")
+            .redeclared(Some(declare("s3a://lake/a")), "prod");
+
+        assert_eq!(deployed.restore("web", "prod").len(), 1);
+        let reader = HerdId::new("web", "prod");
+        assert_eq!(deployed.readable_by(&reader, "prod").count(), 1);
     }
 
     #[test]

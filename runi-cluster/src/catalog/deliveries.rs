@@ -1,5 +1,6 @@
 //! The latest successful delivery of each scenario.
 
+use super::inspections::{Baseline, INSPECTIONS};
 use super::intervals::INTERVALS;
 use super::tracks;
 use crate::deploy::deployment::{DeployedScenario, Deployment};
@@ -19,8 +20,8 @@ pub(crate) const RESULTS: Table<TrackId, RunSummary, Protobuf> = Table::new("res
 /// The last successful run of a scenario. It outlives the run record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DeliveryRecord {
-    run: String,
-    time: SystemTime,
+    pub run: String,
+    pub time: SystemTime,
     /// The number of rows written, by sink.
     rows: BTreeMap<String, u64>,
     quarantined: u64,
@@ -107,6 +108,7 @@ pub(crate) fn forget_scenario(
 ) -> Result<Transaction, BarnError> {
     let transaction = remove_tracks(barn, transaction, &DELIVERED, scenario)?;
     let transaction = remove_tracks(barn, transaction, &INTERVALS, scenario)?;
+    let transaction = remove_tracks(barn, transaction, &INSPECTIONS, scenario)?;
     remove_tracks(barn, transaction, &RESULTS, scenario)
 }
 
@@ -168,6 +170,8 @@ pub(crate) fn outcomes(
         by_track(&results),
         by_track(&intervals),
     );
+    let inspections = INSPECTIONS.rows(barn)?;
+    let inspections = by_track(&inspections);
 
     let outcome = |catalog: &Catalog, dataset: &Dataset, writer: &DatasetWriter| {
         let tracks = Vec::from_iter(tracks::for_dataset(catalog, dataset, &writer.scenario));
@@ -177,15 +181,22 @@ pub(crate) fn outcomes(
         let record = newest(&intervals, &tracks)
             .map(TableRow::decode)
             .transpose()?;
-        Ok(RunOutcomes {
+        let record = record.unwrap_or_default();
+        let baseline = delivery.as_ref().map(|it| Baseline::of(it, &record));
+
+        let mut outcome = RunOutcomes {
             last: newest(&results, &tracks)
                 .map(TableRow::decode)
                 .transpose()?,
             published: delivery.as_ref().map(|delivery| delivery.time),
             changed: delivery.and_then(|it| it.changed.get(&writer.sink).copied()),
-            intervals: record.unwrap_or_default().ledger,
+            intervals: record.ledger,
             ..RunOutcomes::default()
-        })
+        };
+        if let Some((inspection, baseline)) = newest(&inspections, &tracks).zip(baseline) {
+            inspection.decode()?.apply(&baseline, &mut outcome);
+        }
+        Ok::<_, BarnError>(outcome)
     };
 
     let of_catalog = |catalog: &Arc<Catalog>| {

@@ -19,7 +19,7 @@ pub(crate) const INTERVALS: Table<TrackId, IntervalRecord> = Table::new("interva
 pub(crate) struct IntervalRecord {
     pub ledger: IntervalLedger,
     /// When a run last reported the loaded intervals.
-    observed: Option<SystemTime>,
+    pub observed: Option<SystemTime>,
 }
 
 /// Records the interval of a finished run. The transaction fails if another run does so concurrently.

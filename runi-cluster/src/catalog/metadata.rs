@@ -2,6 +2,7 @@
 //! for a while, so that a rollback restores it.
 
 use super::deliveries::{DELIVERED, RESULTS};
+use super::inspections::INSPECTIONS;
 use super::intervals::INTERVALS;
 use super::tracks;
 use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
@@ -293,6 +294,7 @@ pub(crate) fn expired_keys(barn: &Barn, now: SystemTime) -> Result<Vec<String>, 
                 RESULTS.key(&track).into(),
                 DELIVERED.key(&track).into(),
                 INTERVALS.key(&track).into(),
+                INSPECTIONS.key(&track).into(),
             ]);
         }
     }

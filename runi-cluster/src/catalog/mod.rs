@@ -7,6 +7,7 @@ pub(crate) mod budgets;
 pub(crate) mod cache;
 pub(crate) mod cost;
 pub(crate) mod deliveries;
+pub(crate) mod inspections;
 pub(crate) mod intervals;
 pub(crate) mod metadata;
 pub(crate) mod tracks;

@@ -13,9 +13,9 @@ use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceM
 use runi_model::document::DocumentVersion;
 use runi_model::graph::ScenarioGraph;
 use runi_model::interval::{Interval, IntervalUnit, Period};
-use runi_model::ir::SourceOrigin;
 use runi_model::ir::{
-    AlertEvent, DEFAULT_MEMORY, Pipeline, ResourceRequest as Needed, SinkNode, is_bucket,
+    AlertEvent, DEFAULT_MEMORY, DatabaseSystem, Pipeline, ResourceRequest as Needed, SinkNode,
+    SourceOrigin, is_bucket, scheme,
 };
 use runi_model::location_pattern::LocationPattern;
 use runi_model::schedule::{Schedule, ScheduleTrigger};
@@ -124,6 +124,14 @@ impl DeployedScenario {
         let outputs = self.outputs.iter().map(|output| &output.location);
         let mut locations = self.inputs.iter().chain(outputs);
         locations.any(|location| LocationPattern::new(location).is_relative())
+    }
+
+    /// Whether it writes to a warehouse that bills for the time that any query keeps it awake.
+    pub(crate) fn has_metered_outputs(&self) -> bool {
+        self.outputs.iter().any(|output| {
+            scheme(&output.location).and_then(DatabaseSystem::of_scheme)
+                == Some(DatabaseSystem::Snowflake)
+        })
     }
 
     /// The time zone of its days or months.

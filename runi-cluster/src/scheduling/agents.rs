@@ -2,6 +2,7 @@
 //! election.
 
 use super::executors::ExecutorLayout;
+use super::inspections::ActiveInspections;
 use super::placement::{AgentNode, PlacementRequest, ResourceAmount};
 use crate::deploy::storage::DirectoryOffer;
 use crate::store::runs::agents_of;
@@ -49,6 +50,7 @@ pub(crate) struct AgentPool {
     missing: Mutex<BTreeMap<String, Instant>>,
     /// The placement requests of the last round.
     ready: Mutex<Vec<PlacementRequest>>,
+    pub inspections: ActiveInspections,
     /// Wakes the controller.
     pub changed: Arc<Notify>,
 }
@@ -82,6 +84,12 @@ impl AgentPool {
         let connected = lock(&self.connected);
         let agent = connected.get(name);
         agent.map(|it| it.directories.clone()).unwrap_or_default()
+    }
+
+    /// Whether an agent is connected, and its version knows inspections.
+    pub(crate) fn can_inspect(&self, name: &str) -> bool {
+        let connected = lock(&self.connected);
+        connected.get(name).is_some_and(|it| it.offer.can_inspect)
     }
 
     pub(crate) fn offers_by_agent(&self) -> BTreeMap<String, DirectoryOffer> {

@@ -47,7 +47,7 @@ pub(crate) struct Controller {
 }
 
 /// Runs the control loop while this server is the leader. Never returns.
-pub(crate) async fn run(controller: Controller) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let mut revisions = controller.barn.revisions();
     let mut known = Servers::default();
     let (mut seen, mut is_due) = (0, true);

@@ -193,7 +193,7 @@ fn known_locations<'d>(deployment: &'d Deployment, run: &Run) -> Option<Vec<&'d 
     )
 }
 
-fn audit_secret_access<'s>(
+pub(super) fn audit_secret_access<'s>(
     transaction: Transaction,
     run: &Run,
     references: impl Iterator<Item = &'s String>,
@@ -201,8 +201,12 @@ fn audit_secret_access<'s>(
     let names: Vec<String> = references
         .map(|reference| format!("`{reference}`"))
         .collect();
+    let purpose = match run.job() {
+        api::Job::Inspection => "inspection",
+        _ => "run",
+    };
     let mut action = format!(
-        "received {} for the run {} of `{}`",
+        "received {} for the {purpose} {} of `{}`",
         names.join(", "),
         run.id,
         run.scenario

@@ -53,6 +53,7 @@ fn verbs(job: Job) -> [&'static str; 2] {
         Job::ErasurePreview => ["searched for a data subject in the run ", ""],
         Job::Replay => ["requested the replay ", "finished the replay "],
         Job::ReplayPreview | Job::NoJob => ["read the quarantine in the run ", ""],
+        Job::Inspection => ["", ""],
     }
 }
 
@@ -60,7 +61,9 @@ fn audit_category(job: Job) -> Category {
     match job {
         Job::Erasure => Category::Erasure,
         Job::Replay => Category::Replay,
-        Job::ErasurePreview | Job::ReplayPreview | Job::NoJob => Category::General,
+        Job::ErasurePreview | Job::ReplayPreview | Job::Inspection | Job::NoJob => {
+            Category::General
+        }
     }
 }
 
@@ -232,7 +235,9 @@ impl RunManager {
             // Sensitive cells in samples are redacted, so the data subject's rows cannot be
             // identified. Delete all samples.
             Job::Erasure => transaction = metadata::forget_examples(&self.barn, transaction, run)?,
-            Job::NoJob | Job::ErasurePreview | Job::ReplayPreview => return Ok(transaction),
+            Job::NoJob | Job::ErasurePreview | Job::ReplayPreview | Job::Inspection => {
+                return Ok(transaction);
+            }
         }
 
         let [_, verb] = verbs(run.job());

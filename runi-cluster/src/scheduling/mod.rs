@@ -12,6 +12,7 @@ pub(crate) mod erasures;
 pub(crate) mod executors;
 mod fair_share;
 pub(crate) mod gc;
+pub(crate) mod inspections;
 pub(crate) mod jobs;
 pub(crate) mod placement;
 pub(crate) mod round;

@@ -16,6 +16,7 @@ use crate::scheduling::autoscaler::{self, AutoscalerConfig, Fleet};
 use crate::scheduling::controller::{self, Controller, RoundMetrics};
 use crate::scheduling::datasets::DatasetRegistry;
 use crate::scheduling::gc::RetentionPolicy;
+use crate::scheduling::inspections;
 use crate::scheduling::run_manager::RunManager;
 use crate::scheduling::schedules;
 use crate::store::Barn;
@@ -43,6 +44,7 @@ pub(crate) struct Cluster {
     pub agents: Arc<AgentPool>,
     pub runs: RunManager,
     pub retention: RetentionPolicy,
+    pub inspection_interval: Option<std::time::Duration>,
     pub rounds: Arc<RoundMetrics>,
     pub live: Arc<LiveState>,
     pub telemetry: Arc<Telemetry>,
@@ -117,6 +119,7 @@ impl Cluster {
             agents,
             runs,
             retention: options.retention.clone(),
+            inspection_interval: options.inspection_interval,
             rounds: Arc::default(),
             live: Arc::default(),
             telemetry: Arc::clone(&options.telemetry),
@@ -128,7 +131,7 @@ impl Cluster {
 
     /// Starts the background loops. Each one writes only while this server is the leader.
     pub(crate) fn spawn_control_loops(&self, autoscaling: Option<AutoscalerConfig>) {
-        tokio::spawn(controller::run(Controller {
+        let controller = Arc::new(Controller {
             barn: self.barn.clone(),
             name: self.identity.name().to_owned(),
             vault: Arc::clone(&self.vault),
@@ -141,7 +144,11 @@ impl Cluster {
             retention: self.retention.clone(),
             rounds: Arc::clone(&self.rounds),
             telemetry: Arc::clone(&self.telemetry),
-        }));
+        });
+        if let Some(interval) = self.inspection_interval {
+            tokio::spawn(inspections::run(Arc::clone(&controller), interval));
+        }
+        tokio::spawn(controller::run(controller));
         tokio::spawn(schedules::run(self.runs.clone()));
         tokio::spawn(cache::keep_warm(self.catalogs.clone()));
 

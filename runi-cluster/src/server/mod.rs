@@ -75,6 +75,9 @@ pub struct ServerOptions {
     pub backups: Option<BackupSchedule>,
     /// Applies while this server is the leader.
     pub retention: RetentionPolicy,
+    /// The time between inspections of a scenario's outputs, while this server is the leader. `None`
+    /// turns them off.
+    pub inspection_interval: Option<std::time::Duration>,
     /// The OIDC issuer URL for workload identity tokens. Defaults to the address of the bootstrap
     /// node.
     pub issuer: Option<String>,

@@ -18,6 +18,7 @@
 //! | `examples/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | sample quarantined rows of the last run; has a lease |
 //! | `fleets/HASH` | agent capacities, shared by scheduling rounds |
 //! | `autoscaler` | the nodes that the autoscaler added |
+//! | `inspections/WORKSPACE/ENVIRONMENT/HERD/SCENARIO` | what the last inspection of its outputs has found |
 //! | `issuer` | the issuer URL for run tokens: the bootstrap node's address |
 //! | `jobs/RUN/output` | the output of an erasure or a replay, encrypted; has a lease |
 //! | `jobs/RUN/request` | the job request, encrypted; deleted when its run ends |

@@ -49,6 +49,14 @@ impl ChangedFile {
             version,
         }
     }
+
+    /// The version whose rows this file may remove.
+    pub(super) fn removes_from(&self) -> Option<u64> {
+        match self.kind {
+            FileChange::Removed | FileChange::ChangeData => self.version.checked_sub(1),
+            FileChange::Added | FileChange::Current => None,
+        }
+    }
 }
 
 /// The rows of a file that are net changes.

@@ -195,7 +195,7 @@ fn add_column_rules(
 }
 
 /// The fields of the outermost structs in a type.
-fn nested_fields(ty: &DataType) -> Vec<&StructField> {
+pub(super) fn nested_fields(ty: &DataType) -> Vec<&StructField> {
     match ty {
         DataType::Struct(fields) => fields.fields().collect(),
         DataType::Array(list) => nested_fields(list.element_type()),

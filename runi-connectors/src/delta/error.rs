@@ -35,6 +35,12 @@ pub(super) enum IncompatibleTable {
     )]
     ForeignColumns(Vec<String>),
     #[error(
+        "several rows of the table have the key of one new row, so it is ambiguous which values \
+         of {} it keeps; remove the duplicates from the table",
+        quoted_list(.0)
+    )]
+    AmbiguousMatch(Vec<String>),
+    #[error(
         "`[lineage] records` would add columns to a table that Runi does not manage, which can \
          break its other writers; set `metadata=false` on the sink to omit them, or \
          `metadata=true` to add them"
@@ -86,6 +92,8 @@ pub(super) enum HistoryGap {
     Recreated,
     #[error("has changed or deleted rows in version {0}")]
     RowsChanged(u64),
+    #[error("has replaced a column with another one of the same name after version {0}")]
+    ColumnReplaced(u64),
     #[error(
         "has combined files in version {0}, and a vacuum has deleted them before this scenario \
          read them"
@@ -95,6 +103,8 @@ pub(super) enum HistoryGap {
     ChangesVacuumed(u64),
     #[error("had other privacy labels in version {0}, which its deleted rows would still need")]
     Relabeled(u64),
+    #[error("had another column mapping in version {0}, which its deleted rows would still need")]
+    Remapped(u64),
 }
 
 /// Why a source cannot read the version that it selects. Each message follows the table's name.

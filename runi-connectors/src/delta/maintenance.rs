@@ -153,6 +153,7 @@ impl ExistingTable {
             mode: WriteMode::Append,
             keeps_rows: true,
             counts_updates: false,
+            kept_columns: Vec::new(),
             partitioned_by: state.metadata().partition_columns().to_vec(),
             deletion_vectors: false,
             time_travel: None,

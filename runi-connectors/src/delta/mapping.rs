@@ -74,6 +74,29 @@ fn nesting(ty: &DataType, mode: MappingMode) -> Nesting {
     }
 }
 
+/// Whether a name, at any depth, refers to another stored field `after` a change than `before` it.
+pub(super) fn has_replaced_field(before: &[MappedField], after: &[MappedField]) -> bool {
+    before.iter().any(|old| {
+        after.iter().any(|new| {
+            new.name.eq_ignore_ascii_case(&old.name)
+                && (new.physical_name != old.physical_name
+                    || has_replaced_nested_field(&old.nesting, &new.nesting))
+        })
+    })
+}
+
+fn has_replaced_nested_field(before: &Nesting, after: &Nesting) -> bool {
+    match (before, after) {
+        (Nesting::Struct(before), Nesting::Struct(after)) => has_replaced_field(before, after),
+        (Nesting::List(before), Nesting::List(after)) => has_replaced_nested_field(before, after),
+        (Nesting::Map(before), Nesting::Map(after)) => {
+            let mut parts = before.iter().zip(after.iter());
+            parts.any(|(before, after)| has_replaced_nested_field(before, after))
+        }
+        _ => false,
+    }
+}
+
 fn extend(fields: &mut Vec<MappedField>, more: Vec<MappedField>) {
     for field in more {
         match fields.iter_mut().find(|known| known.name == field.name) {

@@ -18,6 +18,7 @@ mod expire;
 mod file_statistics;
 mod history;
 mod isolation;
+mod kept_columns;
 mod log;
 mod maintenance;
 mod mapping;
@@ -97,6 +98,9 @@ pub struct DeltaSinkTable {
     /// Whether the key of the write mode identifies a row, so that a match counts as an update.
     #[serde(skip)]
     counts_updates: bool,
+    /// The columns of other tools that an upsert does not write. Updated rows keep their values.
+    #[serde(skip)]
+    kept_columns: Vec<String>,
     partitioned_by: Vec<String>,
     /// The columns in which the sink writes sensitive values.
     labeled_columns: Vec<String>,
@@ -172,6 +176,7 @@ impl DeltaSinkTable {
             mode: spec.mode.clone(),
             keeps_rows: spec.mode.is_incremental() && !is_replaced,
             counts_updates: is_upsert && spec.key_is_unique,
+            kept_columns: Vec::new(),
             partitioned_by: spec.partition.to_vec(),
             labeled_columns: spec.dataset.layout.labeled_columns().cloned().collect(),
             deletion_vectors: spec.deletion_vectors,
@@ -216,7 +221,8 @@ impl DeltaSinkTable {
         }
 
         ownership::check_metadata_columns(spec, &found).map_err(incompatible)?;
-        table.check_ownership(&found, &spec.dataset)?;
+        table.kept_columns = table.columns_to_keep(config).map_err(incompatible)?;
+        table.check_overwrite(&found, &spec.dataset)?;
         Ok(table)
     }
 

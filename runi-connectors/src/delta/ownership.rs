@@ -1,90 +1,134 @@
 //! Protects the data that other tools have written to a table.
+//!
+//! A column or a nested field belongs to whoever has added it. Table properties record what Runi has
+//! done, so that they change together with the schema, and do not depend on the state.
 
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
+use super::constraints::nested_fields;
 use super::error::IncompatibleTable;
 use super::schema::is_managed;
-use super::state::was_loaded;
-use deltalake_core::kernel::{DataType, StructType};
+use buoyant_kernel::table_configuration::TableConfiguration;
+use deltalake_core::DeltaResult;
+use deltalake_core::kernel::{DataType, Metadata, MetadataExt, StructType};
 use runi_io::StorageError;
-use runi_io::dataset::{
-    DatasetSpec, LOAD_COLUMN, Resolution, RowIntegrity, StateConflict, StoredDataset,
-};
+use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, Resolution, StateConflict};
 use runi_io::sink::SinkSpec;
 use runi_model::ir::{MetadataColumn, WriteMode};
+use std::collections::BTreeSet;
+
+/// The table property with the fields that belong to Runi, as a JSON array of [`FieldPath`]s.
+const OWN_FIELDS: &str = "runi.fields";
+
+/// The property that an unmanaged table has while Runi's last load is an overwrite.
+const OVERWRITTEN: &str = "runi.overwritten";
+
+/// The name of a column, followed by those of nested fields.
+type FieldPath = Vec<String>;
 
 impl DeltaSinkTable {
-    /// Fails if the load would destroy rows or columns of another tool. Only a full refresh may.
-    pub(super) fn check_ownership(
+    /// The columns of other tools that an upsert omits, and whose stored values it must keep.
+    ///
+    /// # Errors
+    /// If the upsert would lose the values of a field of another tool.
+    pub(super) fn columns_to_keep(
+        &self,
+        config: &TableConfiguration,
+    ) -> Result<Vec<String>, IncompatibleTable> {
+        if !self.keeps_rows || !self.mode.is_upsert() {
+            return Ok(Vec::new());
+        }
+
+        // Without a unique key, no new row is the successor of a particular stored one.
+        let updates_rows = self.counts_updates || matches!(self.mode, WriteMode::History { .. });
+        let table = config.logical_schema();
+        let can_keep = |path: &FieldPath| match path.as_slice() {
+            [name] if updates_rows => table
+                .field(name)
+                .is_some_and(|column| !has_variant(column.data_type())),
+            _ => false,
+        };
+
+        let (kept, lost): (Vec<FieldPath>, Vec<FieldPath>) =
+            self.omitted_foreign(config).into_iter().partition(can_keep);
+        if lost.is_empty() {
+            return Ok(dotted(&kept));
+        }
+        Err(IncompatibleTable::ForeignColumns(dotted(&lost)))
+    }
+
+    /// Fails if an overwrite would destroy rows or columns of another tool's table. Only a full
+    /// refresh may.
+    pub(super) fn check_overwrite(
         &self,
         found: &TableSnapshot,
         spec: &DatasetSpec,
     ) -> Result<(), StorageError> {
-        match (&self.mode, spec.resolution) {
-            (WriteMode::Append, _) | (_, Resolution::FullRefresh) => Ok(()),
-            (mode, _) if mode.is_incremental() => self.check_update(found),
-            (_, Resolution::Inspect) => Ok(()),
-            (_, Resolution::Strict | Resolution::Adopt) => self.check_overwrite(found, spec),
-        }
-    }
-
-    /// Fails if the sink omits a column of another tool, because an update replaces the whole row.
-    fn check_update(&self, found: &TableSnapshot) -> Result<(), StorageError> {
-        let is_managed = is_managed(found.config());
-        let mut omitted = self.omitted(found);
-        if is_managed && matches!(self.mode, WriteMode::History { .. }) {
-            // Neither the layout nor the row count of a history shows who wrote a nested field, but
-            // its stored versions keep their values.
-            let table = found.config().logical_schema();
-            omitted.retain(|path| table.field(path).is_some());
-        }
-        if omitted.is_empty() {
+        let config = found.config();
+        let is_checked = matches!(spec.resolution, Resolution::Strict | Resolution::Adopt);
+        if !is_checked || self.mode.is_incremental() || is_managed(config) {
             return Ok(());
         }
 
-        let (_, stored) = self.wait(self.load_with_state())?;
-        let state = stored.state.as_ref();
-        let records_no_layout = state.is_some_and(|state| state.layout.columns.is_empty());
-        let columns = foreign_columns(omitted, &stored);
-        if columns.is_empty() || is_managed && (records_no_layout || has_only_own_rows(&stored)) {
-            return Ok(());
+        let columns = dotted(&self.omitted_foreign(config));
+        if !columns.is_empty() {
+            return Err(StateConflict::ForeignColumns { columns }.into_error(&self.sink, spec));
         }
 
-        let error = IncompatibleTable::ForeignColumns(columns);
-        Err(StorageError::sink(&self.sink, error.to_string()))
-    }
-
-    /// Fails if Runi does not manage the table, and has never loaded it or a column to be dropped.
-    fn check_overwrite(
-        &self,
-        found: &TableSnapshot,
-        spec: &DatasetSpec,
-    ) -> Result<(), StorageError> {
-        if is_managed(found.config()) {
-            return Ok(());
-        }
-
-        let (_, stored) = self.wait(self.load_with_state())?;
-        if stored.has_only_unknown_rows() {
-            let table = self.wait(found.table())?;
-            if !self.wait(was_loaded(table))? {
+        if !config.metadata().configuration().contains_key(OVERWRITTEN) {
+            let (_, stored) = self.wait(self.load_with_state())?;
+            if stored.has_rows {
                 return Err(StateConflict::ForeignRows.into_error(&self.sink, spec));
             }
         }
+        Ok(())
+    }
 
-        let columns = foreign_columns(self.omitted(found), &stored);
-        if columns.is_empty() {
-            return Ok(());
+    /// Records a load in the `metadata` that it commits. `columns` are those after the commit.
+    ///
+    /// A change of the metadata fails the transactions of other writers. Appends and upserts
+    /// therefore leave it alone, unless the schema has changed or they follow an overwrite.
+    pub(super) fn record_ownership(
+        &self,
+        mut metadata: Metadata,
+        config: &TableConfiguration,
+        columns: &StructType,
+    ) -> DeltaResult<Metadata> {
+        let is_overwrite = !self.mode.is_incremental();
+        let (earlier, existing) = (own_fields(config), field_paths(&config.logical_schema()));
+        let mut own = field_paths(columns);
+        own.retain(|path| is_overwrite || earlier.contains(path) || !existing.contains(path));
+
+        let properties = config.metadata().configuration();
+        if own != earlier || is_managed(config) && !properties.contains_key(OWN_FIELDS) {
+            metadata = with_own_fields(metadata, &own)?;
         }
-        Err(StateConflict::ForeignColumns { columns }.into_error(&self.sink, spec))
+
+        if is_overwrite && !is_managed(config) {
+            metadata = metadata.add_config_key(OVERWRITTEN.to_owned(), true.to_string())?;
+        } else if properties.contains_key(OVERWRITTEN) {
+            metadata = metadata.remove_config_key(OVERWRITTEN)?;
+        }
+        Ok(metadata)
     }
 
-    /// The columns and nested fields of the table that the sink does not write, except for metadata.
-    fn omitted(&self, found: &TableSnapshot) -> Vec<String> {
-        let mut paths = omitted_fields(&self.schema, &found.config().logical_schema(), "");
-        paths.retain(|path| !is_reserved(path));
-        paths
+    /// The outermost fields of other tools that the sink does not write.
+    fn omitted_foreign(&self, config: &TableConfiguration) -> Vec<FieldPath> {
+        let (written, own) = (field_paths(&self.schema), own_fields(config));
+        let mut omitted = field_paths(&config.logical_schema());
+        omitted.retain(|path| !written.contains(path) && !own.contains(path));
+
+        let is_outermost = |path: &&FieldPath| {
+            path.split_last()
+                .is_none_or(|(_, parent)| !omitted.contains(parent))
+        };
+        omitted.iter().filter(is_outermost).cloned().collect()
     }
+}
+
+/// Records that Runi has created a table with these `columns`.
+pub(super) fn record_creation(metadata: Metadata, columns: &StructType) -> DeltaResult<Metadata> {
+    with_own_fields(metadata, &field_paths(columns))
 }
 
 /// Fails if a workspace setting alone would add metadata columns to the table of another tool.
@@ -104,51 +148,53 @@ pub(super) fn check_metadata_columns(
     Ok(())
 }
 
-/// Whether Runi has written every row. This matters once a table was emptied, which resets its
-/// layout but not its schema. After a change by another tool, the row count stays unknown.
-fn has_only_own_rows(stored: &StoredDataset) -> bool {
-    let row_count = stored.state.as_ref().and_then(|state| state.row_count);
-    stored.integrity == RowIntegrity::Intact && row_count.is_some()
+/// The fields that belong to Runi. A managed table without a record was handed over as a whole.
+fn own_fields(config: &TableConfiguration) -> BTreeSet<FieldPath> {
+    match config.metadata().configuration().get(OWN_FIELDS) {
+        // A damaged record protects all fields.
+        Some(record) => serde_json::from_str(record).unwrap_or_default(),
+        None if is_managed(config) => field_paths(&config.logical_schema()),
+        None => BTreeSet::new(),
+    }
 }
 
-fn is_reserved(column: &str) -> bool {
-    column == LOAD_COLUMN || MetadataColumn::is_reserved(column)
+fn with_own_fields(metadata: Metadata, own: &BTreeSet<FieldPath>) -> DeltaResult<Metadata> {
+    let record = serde_json::to_string(own)?;
+    Ok(metadata.add_config_key(OWN_FIELDS.to_owned(), record)?)
 }
 
-/// The `omitted` columns and nested fields, except for the columns that Runi has written before.
-fn foreign_columns(mut omitted: Vec<String>, stored: &StoredDataset) -> Vec<String> {
-    let layout = stored.state.as_ref().map(|state| &state.layout);
-
-    omitted.retain(|name| layout.is_none_or(|layout| layout.column(name).is_none()));
-    omitted
-}
-
-/// The paths of the fields that only `table` has, at any depth.
-fn omitted_fields(ours: &StructType, table: &StructType, prefix: &str) -> Vec<String> {
-    let mut paths = Vec::new();
-    for stored in table.fields() {
-        let path = format!("{prefix}{}", stored.name());
-        match ours.field(stored.name()) {
-            Some(field) => paths.extend(omitted_in(field.data_type(), stored.data_type(), &path)),
-            None => paths.push(path),
+/// All columns and their nested fields, except for Runi's metadata columns.
+fn field_paths(columns: &StructType) -> BTreeSet<FieldPath> {
+    let mut paths = BTreeSet::new();
+    for column in columns.fields() {
+        let name = column.name();
+        if name != LOAD_COLUMN && !MetadataColumn::is_reserved(name) {
+            add_paths(vec![name.clone()], column.data_type(), &mut paths);
         }
     }
     paths
 }
 
-fn omitted_in(ours: &DataType, table: &DataType, path: &str) -> Vec<String> {
-    match (ours, table) {
-        (DataType::Struct(ours), DataType::Struct(table)) => {
-            omitted_fields(ours, table, &format!("{path}."))
-        }
-        (DataType::Array(ours), DataType::Array(table)) => {
-            omitted_in(ours.element_type(), table.element_type(), path)
-        }
-        (DataType::Map(ours), DataType::Map(table)) => {
-            let mut paths = omitted_in(ours.key_type(), table.key_type(), path);
-            paths.extend(omitted_in(ours.value_type(), table.value_type(), path));
-            paths
-        }
-        _ => Vec::new(),
+fn add_paths(path: FieldPath, ty: &DataType, paths: &mut BTreeSet<FieldPath>) {
+    for field in nested_fields(ty) {
+        let mut nested = path.clone();
+        nested.push(field.name().clone());
+        add_paths(nested, field.data_type(), paths);
     }
+    paths.insert(path);
+}
+
+/// Whether the type has a `variant` at any depth, which Runi cannot write.
+fn has_variant(ty: &DataType) -> bool {
+    match ty {
+        DataType::Variant(_) => true,
+        DataType::Primitive(_) => false,
+        DataType::Struct(fields) => fields.fields().any(|field| has_variant(field.data_type())),
+        DataType::Array(list) => has_variant(list.element_type()),
+        DataType::Map(map) => has_variant(map.key_type()) || has_variant(map.value_type()),
+    }
+}
+
+fn dotted(paths: &[FieldPath]) -> Vec<String> {
+    paths.iter().map(|path| path.join(".")).collect()
 }

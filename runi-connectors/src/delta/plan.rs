@@ -5,6 +5,7 @@ use super::checksum::{HashedColumns, SearchedRows};
 use super::commit::{CommitPurpose, DeltaChange, PendingState};
 use super::connector::DeltaCommit;
 use super::data_file::NewFile;
+use super::error::IncompatibleTable;
 use super::file_statistics::FileStatistics;
 use super::old_files::list;
 use super::replace::ReplacedFiles;
@@ -13,6 +14,7 @@ use super::state::was_loaded;
 use crate::common::state_file::StateWriter;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::table::state::DeltaTableState;
+use runi_formats::parquet::MappingMode;
 use runi_io::dataset::{
     LOAD_COLUMN, LoadAction, LoadPlan, ReplacedRows, Resolution, RowIntegrity, StateConflict,
     StoredDataset, TargetChanges,
@@ -259,6 +261,9 @@ impl StagedTable {
     ) -> Result<(DeltaChange, TargetChanges), StorageError> {
         self.table.keeps_rows = self.table.mode.is_incremental() && replaced != ReplacedRows::All;
         let config = found.map(TableSnapshot::config);
+        if let Some(config) = config {
+            self.update_kept_columns(config)?;
+        }
 
         // An overwrite is simply repeated if its rows are in doubt, so it needs no checksum.
         let is_hashed = self.table.mode.is_incremental() && !self.dataset.is_per_interval;
@@ -281,6 +286,7 @@ impl StagedTable {
         let rows = if matches!(self.table.mode, WriteMode::History { .. }) {
             self.write_history(config, &removal)?
         } else {
+            self.keep_columns(config, &removal.old)?;
             let written: u64 = self.files.iter().map(|file| file.rows).sum();
             RowChanges {
                 inserted: written.saturating_sub(removal.updated),
@@ -321,6 +327,23 @@ impl StagedTable {
         }
         change.files.extend(removal.rest);
         Ok((change, changes))
+    }
+
+    /// Follows the columns that another tool has added or dropped since the sink was opened. Fails if
+    /// the load has a column mapping or tasks on executors, which date from that time.
+    fn update_kept_columns(&mut self, config: &TableConfiguration) -> Result<(), StorageError> {
+        let table = &self.table;
+        let rejected =
+            |error: IncompatibleTable| StorageError::sink(&table.sink, error.to_string());
+        let columns = table.columns_to_keep(config).map_err(rejected)?;
+
+        let is_fixed = self.shared.is_some() || table.mapping.mode != MappingMode::None;
+        if is_fixed && table.keeps_rows && columns != table.kept_columns {
+            return Err(rejected(IncompatibleTable::ChangedMapping));
+        }
+
+        self.table.kept_columns = columns;
+        Ok(())
     }
 
     fn remove_rows(

@@ -35,7 +35,7 @@ use runi_io::source::{
 };
 use runi_model::ir::{TimeTravel, scheme};
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -630,6 +630,7 @@ async fn new_files(
     }
 
     let mut files = Vec::new();
+    let mut has_new_metadata = false;
     for version in since..=newest {
         let Some(entry) = table.log_store().read_commit_entry(version).await? else {
             if version == since {
@@ -650,6 +651,7 @@ async fn new_files(
                     }
                 }
                 _ if version == since => {}
+                Action::Metadata(_) => has_new_metadata = true,
                 Action::Remove(file) if file.data_change => {
                     return Ok(Err(HistoryGap::RowsChanged(version)));
                 }
@@ -677,6 +679,17 @@ async fn new_files(
                 }
                 _ => {}
             }
+        }
+    }
+
+    // With column mapping, a commit can replace all values of a column without touching a file.
+    let config = table.snapshot()?.snapshot().table_configuration();
+    if has_new_metadata && mapping::mode(config) != MappingMode::None {
+        let Some(earlier) = earlier_version(table, since).await? else {
+            return Ok(Err(HistoryGap::Expired(since)));
+        };
+        if has_remapped_columns(&earlier, table)? {
+            return Ok(Err(HistoryGap::ColumnReplaced(since)));
         }
     }
 
@@ -722,19 +735,34 @@ async fn has_lost_labels(
     })
 }
 
+/// Whether the column mapping of the latest version would miss values in the files of an `earlier`
+/// one. They would be read as null, so earlier rows change, and a delete could lose its key.
+fn has_remapped_columns(
+    earlier: &DeltaTable,
+    latest: &DeltaTable,
+) -> Result<bool, DeltaTableError> {
+    let (earlier, latest) = (earlier.snapshot()?, latest.snapshot()?);
+    let before = mapping::of_table(earlier.snapshot().table_configuration());
+    let after = mapping::of_table(latest.snapshot().table_configuration());
+
+    let is_replaced = mapping::has_replaced_field(&before.columns, &after.columns);
+
+    // With a mapping, a file only keeps the values of the latest partition columns.
+    let old_partitions = earlier.metadata().partition_columns().iter();
+    let new_partitions = latest.metadata().partition_columns().iter();
+    let old_names = old_partitions.map(|name| before.physical_name(name));
+    let new_names = new_partitions.map(|name| after.physical_name(name));
+    let is_repartitioned = after.mode != MappingMode::None && old_names.ne(new_names);
+
+    Ok(is_replaced || is_repartitioned)
+}
+
 /// The changes in the versions after `since`.
 async fn changes_after(
     table: &DeltaTable,
     since: u64,
+    has_sinks_ahead: bool,
 ) -> Result<Result<Vec<ChangedFile>, HistoryGap>, DeltaTableError> {
-    // Deleted rows have the values of that version.
-    let Some(earlier) = earlier_version(table, since).await? else {
-        return Ok(Err(HistoryGap::Expired(since)));
-    };
-    if has_lost_labels(&earlier, table).await? {
-        return Ok(Err(HistoryGap::Relabeled(since)));
-    }
-
     let state = table.snapshot()?;
     let is_partitioned = !state.metadata().partition_columns().is_empty();
 
@@ -746,6 +774,24 @@ async fn changes_after(
         match changed_files(parse_entry(&entry, version)?, version, is_partitioned) {
             Ok(files) => changes.extend(files),
             Err(gap) => return Ok(Err(gap)),
+        }
+    }
+
+    // A deleted row has the values of version `since`, or its last ones if a sink is ahead. The run
+    // reads them with the labels and the column mapping of the latest version.
+    let mut origins = BTreeSet::from([since]);
+    if has_sinks_ahead {
+        origins.extend(changes.iter().filter_map(ChangedFile::removes_from));
+    }
+    for version in origins {
+        let Some(earlier) = earlier_version(table, version).await? else {
+            return Ok(Err(HistoryGap::Expired(version)));
+        };
+        if has_lost_labels(&earlier, table).await? {
+            return Ok(Err(HistoryGap::Relabeled(version)));
+        }
+        if has_remapped_columns(&earlier, table)? {
+            return Ok(Err(HistoryGap::Remapped(version)));
         }
     }
     Ok(Ok(changes))
@@ -796,13 +842,14 @@ async fn read_log(
     let config = state.snapshot().table_configuration();
     let reads_changes =
         protocol::has_change_feed(config) && spec.read_before.is_some_and(|it| it.only_merges);
+    let has_sinks_ahead = spec.read_before.is_some_and(|it| it.sinks_ahead > 0);
 
     let (mut new, mut changes, mut history_gap) = (None, Vec::new(), None);
     if let Some((since, ended)) = spec.read_before.and_then(|it| it.version(spec.name)) {
         match new_files(&table, since, ended).await? {
             Ok(files) => new = Some(files),
             Err(HistoryGap::RowsChanged(_)) if reads_changes => {
-                match changes_after(&table, since).await? {
+                match changes_after(&table, since, has_sinks_ahead).await? {
                     Ok(files) => (new, changes) = (Some(Vec::new()), files),
                     Err(gap) => history_gap = Some(gap),
                 }

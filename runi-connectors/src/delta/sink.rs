@@ -85,7 +85,7 @@ pub(super) fn open(
         None => None,
     };
 
-    let shared = share(stores, spec, target)?;
+    let shared = share(stores, spec, &table)?;
     table.executors = shared.as_ref().and(spec.executors.clone());
 
     let is_history = matches!(spec.mode, WriteMode::History { .. });
@@ -106,18 +106,20 @@ pub(super) fn open(
 }
 
 /// Lets the executors take part in the load. `None` if there are none, or they cannot reach the
-/// table. A history stays on the driver, because one query computes the versions of all keys.
+/// table. A history and a merge that keeps columns stay on the driver, because one query combines
+/// their new rows with the stored ones.
 fn share(
     stores: &ObjectStores,
     spec: &SinkSpec<'_>,
-    target: &Path,
+    table: &DeltaSinkTable,
 ) -> Result<Option<SharedLoad>, StorageError> {
     let is_history = matches!(spec.mode, WriteMode::History { .. });
-    let Some(executors) = spec.executors.clone().filter(|_| !is_history) else {
+    let needs_query = is_history || !table.kept_columns.is_empty();
+    let Some(executors) = spec.executors.clone().filter(|_| !needs_query) else {
         return Ok(None);
     };
 
-    let area = PartArea::create(stores, spec.root, target, &*executors)?;
+    let area = PartArea::create(stores, spec.root, &table.path, &*executors)?;
     Ok(area.map(|area| SharedLoad {
         executors,
         area,

@@ -1,6 +1,8 @@
-//! What the responses have said about the other pages, and whether the download lives up to it.
+//! What the responses say about the other pages: whether one follows, and how much there is.
 
-use super::envelope::{Envelope, Total, TotalMeaning, TotalUnit};
+use super::envelope::{Envelope, Total, TotalUnit};
+use runi_http::next_link;
+use runi_model::ir::{MoreFlag, PageHint};
 use std::collections::BTreeMap;
 use ureq::http::HeaderMap;
 
@@ -13,30 +15,71 @@ const TOTAL_HEADERS: [(&str, TotalUnit); 6] = [
     ("X-WP-TotalPages", TotalUnit::Pages),
 ];
 
+/// What one response says about the next page. The two fields can contradict each other.
 #[derive(Default)]
-pub(super) struct Announcements {
-    /// The name of the header or field that announced a page which has not arrived.
-    pub(super) next_page: Option<String>,
-    /// The records and pages before the first request. `None` if the records cannot be counted.
+pub(super) struct NextPageSigns {
+    /// The name of a header or field that announces it.
+    pub(super) announced_by: Option<String>,
+    /// The value of a flag such as `has_more`.
+    pub(super) has_more: Option<bool>,
+}
+
+impl NextPageSigns {
+    pub(super) fn find(
+        hint: &PageHint<MoreFlag>,
+        headers: &HeaderMap,
+        envelope: Option<&Envelope<'_>>,
+        is_first_page: bool,
+    ) -> Self {
+        match hint {
+            PageHint::Ignore => Self::default(),
+            PageHint::Detect => Self {
+                announced_by: next_link(headers)
+                    .map(|_| "Link".to_owned())
+                    .or_else(|| envelope?.sign_of_next_page(is_first_page)),
+                has_more: envelope.and_then(|it| it.has_more()),
+            },
+            PageHint::Named(flag) => {
+                let value = envelope.and_then(|it| it.get(&flag.keys)?.as_bool());
+                let has_more = value.map(|value| value != flag.is_negated);
+                Self {
+                    announced_by: (has_more == Some(true)).then(|| flag.keys.join(".")),
+                    has_more,
+                }
+            }
+        }
+    }
+}
+
+/// The totals that the responses have announced, and how much has arrived.
+pub(super) struct Totals<'a> {
+    hint: &'a PageHint<Vec<String>>,
+    /// The latest total of each name, since the data can shrink during a download.
+    announced: BTreeMap<String, Total>,
+    /// The records before the first request. `None` if their number is unknown.
     skipped_records: Option<u64>,
     skipped_pages: u64,
-    /// The latest total of each name, since the data can shrink during a download, and how far it
-    /// is from the previous one.
-    totals: BTreeMap<String, (Total, u64)>,
-    /// `None` until a page has records that can be counted.
+    /// `None` if the records of a page can only be counted by decoding them.
     records: Option<u64>,
     responses: u64,
     /// The responses without the empty ones at the end, which may stand for missing pages.
     pages: u64,
-    is_marked_last: bool,
 }
 
-impl Announcements {
-    pub(super) fn new(skipped_records: Option<u64>, skipped_pages: u64) -> Self {
+impl<'a> Totals<'a> {
+    pub(super) fn new(
+        hint: &'a PageHint<Vec<String>>,
+        skipped_records: Option<u64>,
+        skipped_pages: u64,
+    ) -> Self {
         Self {
+            hint,
+            announced: BTreeMap::new(),
             skipped_records,
             skipped_pages,
-            ..Self::default()
+            records: Some(0),
+            responses: 0,
+            pages: 0,
         }
     }
 
@@ -47,17 +90,11 @@ impl Announcements {
         envelope: Option<&Envelope<'_>>,
         is_empty: bool,
     ) {
-        let mut totals = header_totals(headers);
-        if let Some(envelope) = envelope {
-            totals.extend(envelope.totals());
-            self.is_marked_last = envelope.ends_pages();
+        let totals = self.find(headers, envelope);
 
-            let records = envelope.records().map(<[_]>::len);
-            if let Some(count) = envelope.record_count().or(records) {
-                self.records = Some(self.records.unwrap_or(0) + count as u64);
-            }
-        } else if !is_empty {
-            self.skipped_records = None;
+        if !is_empty {
+            let count = envelope.and_then(|it| it.record_count().or(it.records().map(<[_]>::len)));
+            self.records = self.records.zip(count).map(|(sum, it)| sum + it as u64);
         }
 
         self.responses += 1;
@@ -66,21 +103,58 @@ impl Announcements {
         }
 
         for total in totals {
-            let previous = self.totals.get(&total.name);
-            let change = previous.map_or(0, |(it, _)| it.value.abs_diff(total.value));
-            self.totals.insert(total.name.clone(), (total, change));
+            self.announced.insert(total.name.clone(), total);
         }
     }
 
-    /// The name of a header or field that announced more than has arrived.
-    pub(super) fn unfulfilled(&self) -> Option<&str> {
-        let unmet_total = self.totals.values().find(|(total, change)| {
-            let reached = self.reached(total.unit);
-            reached.is_some_and(|it| total.value > it) && self.is_binding(total, *change)
-        });
+    fn find(&self, headers: &HeaderMap, envelope: Option<&Envelope<'_>>) -> Vec<Total> {
+        let certain = |name: &str, unit: TotalUnit, value: u64| Total {
+            name: name.to_owned(),
+            unit,
+            value,
+            ambiguity: None,
+            is_unrelated: false,
+        };
 
-        let unmet_total = unmet_total.map(|(total, _)| total.name.as_str());
-        self.next_page.as_deref().or(unmet_total)
+        match self.hint {
+            PageHint::Ignore => Vec::new(),
+            PageHint::Detect => {
+                let in_headers = TOTAL_HEADERS.into_iter().filter_map(|(name, unit)| {
+                    header_total(headers, name).map(|value| certain(name, unit, value))
+                });
+                let in_body = envelope.map(|it| it.totals()).unwrap_or_default();
+                in_headers.chain(in_body).collect()
+            }
+            PageHint::Named(keys) => {
+                let name = keys.join(".");
+                let field = envelope.and_then(|it| it.get(keys));
+                let value = field
+                    .and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()))
+                    .or_else(|| header_total(headers, &name));
+                Vec::from_iter(value.map(|value| certain(&name, TotalUnit::Records, value)))
+            }
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.announced.is_empty()
+    }
+
+    /// Whether a total can only be checked after [`Self::set_records`].
+    pub(super) fn needs_record_count(&self) -> bool {
+        self.records.is_none()
+            && self.skipped_records.is_some()
+            && self.binding().any(|it| it.unit == TotalUnit::Records)
+    }
+
+    pub(super) fn set_records(&mut self, records: u64) {
+        self.records = Some(records);
+    }
+
+    /// The name of a total that is greater than what has arrived.
+    pub(super) fn unmet(&self) -> Option<&str> {
+        let is_unmet = |total: &&Total| self.reached(total.unit).is_some_and(|it| total.value > it);
+        self.binding().find(is_unmet).map(|it| it.name.as_str())
     }
 
     fn reached(&self, unit: TotalUnit) -> Option<u64> {
@@ -90,35 +164,22 @@ impl Announcements {
         }
     }
 
-    /// A name such as `total` may also be a sum of amounts, so any better evidence overrules it.
-    fn is_binding(&self, total: &Total, change: u64) -> bool {
-        let has_explicit_total = self
-            .totals
-            .values()
-            .any(|(other, _)| other.unit == total.unit && other.meaning == TotalMeaning::Explicit);
-        let is_sum_of_page = self.reached(total.unit).is_some_and(|it| change > it);
-        let is_overruled = self.is_marked_last || has_explicit_total || is_sum_of_page;
-
-        match total.meaning {
-            TotalMeaning::Explicit => true,
-            TotalMeaning::Likely => !is_overruled,
-            // Without a second page, nothing shows that the pagination arguments are right.
-            TotalMeaning::Possible => !is_overruled && self.responses == 1,
-        }
+    /// The totals with the most specific names. Those of unrelated objects only count without a
+    /// second page, because then nothing shows that the pagination arguments are right.
+    fn binding(&self) -> impl Iterator<Item = &Total> {
+        self.announced.values().filter(move |total| {
+            let is_better = |other: &Total| {
+                other.unit == total.unit && !other.is_unrelated && other.ambiguity < total.ambiguity
+            };
+            (!total.is_unrelated || self.responses == 1) && !self.announced.values().any(is_better)
+        })
     }
 }
 
-fn header_totals(headers: &HeaderMap) -> Vec<Total> {
-    let total = |(name, unit): (&str, TotalUnit)| {
-        let text = headers.get(name)?.to_str().ok()?;
-        // `Content-Range` ends with the total, which may be a size.
-        let value: u64 = text.rsplit('/').next()?.parse().ok()?;
-        (!text.starts_with("bytes")).then(|| Total {
-            name: name.to_owned(),
-            unit,
-            value,
-            meaning: TotalMeaning::Explicit,
-        })
-    };
-    TOTAL_HEADERS.into_iter().filter_map(total).collect()
+fn header_total(headers: &HeaderMap, name: &str) -> Option<u64> {
+    let text = headers.get(name)?.to_str().ok()?;
+
+    // `Content-Range` ends with the total, which may be a size.
+    let value: u64 = text.rsplit('/').next()?.parse().ok()?;
+    (!text.starts_with("bytes")).then_some(value)
 }

@@ -35,8 +35,9 @@ const TOTAL_RECORDS: [&str; 7] = [
     "totalsize",
     "totalelements",
 ];
-/// The totals that may also describe one page, or something other than the records.
-const AMBIGUOUS_TOTALS: [&str; 4] = ["total", "count", "pages", "pagecount"];
+/// The totals that may also describe one page, or something other than the records. The later
+/// groups do so more often.
+const AMBIGUOUS_TOTALS: [[&str; 2]; 2] = [["total", "pages"], ["count", "pagecount"]];
 /// How the names of objects such as `metadata`, `paging` and `pageInfo` begin.
 const PAGINATION_OBJECTS: [&str; 3] = ["meta", "pag", "info"];
 
@@ -45,24 +46,16 @@ pub(super) struct Total {
     pub(super) name: String,
     pub(super) unit: TotalUnit,
     pub(super) value: u64,
-    pub(super) meaning: TotalMeaning,
+    /// `None` for a specific name such as `total_count`. A higher value is a vaguer name.
+    pub(super) ambiguity: Option<usize>,
+    /// Whether it is in an object that describes something else, as in `summary.total`.
+    pub(super) is_unrelated: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TotalUnit {
     Records,
     Pages,
-}
-
-/// How certain it is that a number describes the whole result.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TotalMeaning {
-    /// As in `total_count`.
-    Explicit,
-    /// As in `total` and `meta.count`.
-    Likely,
-    /// As in `summary.total`.
-    Possible,
 }
 
 pub(super) struct Envelope<'a> {
@@ -194,33 +187,19 @@ impl<'a> Envelope<'a> {
         others.any(is_failure)
     }
 
-    /// Whether a flag at the top level or inside of `parent` says that this is the last page. Some
-    /// APIs send a cursor even then.
-    pub(super) fn is_marked_last(&self, parent: &[impl AsRef<str>]) -> bool {
-        let is_beside = |it: &EnvelopeValue<'_>| {
-            let own = it.parent().iter().copied();
-            it.parent().is_empty() || own.eq(parent.iter().map(AsRef::as_ref))
+    /// What flags such as `has_more` say. Any flag can announce a page, but only one that describes
+    /// the pages can deny it.
+    pub(super) fn has_more(&self) -> Option<bool> {
+        let values = self.values();
+        let announces = |it: &EnvelopeValue<'_>| it.is_named(&MORE_FLAGS) && *it.value == true;
+        if values.iter().any(announces) {
+            return Some(true);
+        }
+
+        let denies = |it: &EnvelopeValue<'_>| {
+            it.is_named(&LAST_PAGE_FLAGS) && *it.value == false && self.describes_pages(it.parent())
         };
-
-        let mut flags = self.values();
-        flags.retain(|it| it.is_named(&MORE_FLAGS) && is_beside(it));
-        flags.iter().any(|flag| flag.is_named(&LAST_PAGE_FLAGS))
-            && flags.iter().all(|flag| *flag.value == false)
-    }
-
-    /// Whether a flag such as `has_more` says that this is the last page.
-    pub(super) fn ends_pages(&self) -> bool {
-        let values = self.values();
-        let mut flags = values.iter().filter(|it| it.is_named(&LAST_PAGE_FLAGS));
-        flags.any(|it| self.describes_pages(it.parent()) && self.is_marked_last(it.parent()))
-    }
-
-    /// Whether a flag such as `has_more` is true.
-    pub(super) fn is_marked_incomplete(&self) -> bool {
-        let values = self.values();
-        values
-            .iter()
-            .any(|it| it.is_named(&MORE_FLAGS) && *it.value == true)
+        values.iter().any(denies).then_some(false)
     }
 
     /// Whether a field such as `total_pages` is greater than `page`.
@@ -241,19 +220,13 @@ impl<'a> Envelope<'a> {
             } else {
                 return None;
             };
-            let meaning = if !self.describes_pages(it.parent()) {
-                TotalMeaning::Possible
-            } else if it.is_named(&AMBIGUOUS_TOTALS) {
-                TotalMeaning::Likely
-            } else {
-                TotalMeaning::Explicit
-            };
 
             Some(Total {
                 name: it.keys.join("."),
                 unit,
                 value: it.value.as_u64()?,
-                meaning,
+                ambiguity: AMBIGUOUS_TOTALS.iter().position(|names| it.is_named(names)),
+                is_unrelated: !self.describes_pages(it.parent()),
             })
         };
         self.values().iter().filter_map(total).collect()
@@ -293,8 +266,7 @@ impl<'a> Envelope<'a> {
         };
 
         let cursors = values.iter().filter(is_cursor);
-        let mut signs = cursors.chain(values.iter().filter(has_more));
-        let sign = signs.find(|it| !self.is_marked_last(it.parent()))?;
+        let sign = cursors.chain(values.iter().filter(has_more)).next()?;
         Some(sign.keys.join("."))
     }
 

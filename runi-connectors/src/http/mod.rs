@@ -9,9 +9,9 @@ mod pagination;
 use crate::SecretResolver;
 use crate::common::connections::InUse;
 use client::{ApiClient, RequestError};
-use pagination::{PageError, Paginator};
+use pagination::{PageError, Paginator, Step};
 use runi_io::StorageError;
-use runi_io::connector::Connector;
+use runi_io::connector::{Connector, drain};
 use runi_io::secret::{SecretOrigins, password};
 use runi_io::source::local::no_input;
 use runi_io::source::{DataFile, OpenSource, ReadAt, ReadOptions, Source, SourceSpec};
@@ -24,6 +24,7 @@ use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use ureq::http::StatusCode;
 
@@ -81,19 +82,11 @@ impl Source for HttpConnector {
         let earlier = lock(&self.downloads).get(&key).and_then(Weak::upgrade);
         let download = match earlier {
             Some(download) => download,
-            None => Arc::new(self.download(spec, request)?),
+            None => self.download(spec, request)?,
         };
         lock(&self.downloads).insert(key, Arc::downgrade(&download));
 
-        let mut location = spec.location.clone();
-        if download.is_array {
-            location.shape.root.get_or_insert_default();
-        }
-        let spec = SourceSpec {
-            location: &location,
-            ..*spec
-        };
-        runi_formats::open_files(&spec, files(&download, &spec), options)
+        open(&download, spec, options)
     }
 }
 
@@ -102,7 +95,7 @@ impl HttpConnector {
         &self,
         spec: &SourceSpec<'_>,
         request: &HttpRequest,
-    ) -> Result<Download, StorageError> {
+    ) -> Result<Arc<Download>, StorageError> {
         let address = spec.location.path.as_str();
         let io_error = |error| StorageError::io("read", address)(error);
         let page_error = |error: PageError| StorageError::BadShape {
@@ -118,7 +111,7 @@ impl HttpConnector {
         let is_json = is_plain_json(spec);
 
         let root = spec.location.shape.root.as_deref().unwrap_or_default();
-        let mut paginator = Paginator::new(&request.pagination, root, client.first_url().clone());
+        let mut paginator = Paginator::new(request, root, client.first_url().clone());
         let mut pages: Vec<Range<u64>> = Vec::new();
         let mut next = Some(client.first_url().clone());
 
@@ -130,11 +123,7 @@ impl HttpConnector {
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
                     return Err(no_input(spec));
                 }
-                Err(RequestError::Status(StatusCode::NOT_FOUND))
-                    if paginator.is_past_end().map_err(page_error)? =>
-                {
-                    break;
-                }
+                Err(RequestError::Status(status)) if paginator.ends_with(status) => break,
                 Err(error) => {
                     let message = format!("page {}: {error}", pages.len() + 1);
                     return Err(io_error(io::Error::other(message)));
@@ -143,19 +132,27 @@ impl HttpConnector {
             let range = start..file.stream_position().map_err(io_error)?;
 
             let body = read_body(&file, &range).map_err(io_error)?;
-            next = paginator
-                .advance(&response, body.as_deref(), is_json)
-                .map_err(page_error)?;
+            let step = paginator.advance(&response, body.as_deref(), is_json);
+            next = match step.map_err(page_error)? {
+                Step::Next(url) => Some(url),
+                Step::End => None,
+                Step::PastEnd => break,
+            };
             pages.push(range);
             file.write_all(b"\n").map_err(io_error)?;
         }
 
-        Ok(Download {
+        let download = Arc::new(Download {
             file,
             pages,
             is_array: paginator.has_arrays(),
             _directory: directory,
-        })
+        });
+
+        let needs_count = paginator.needs_record_count();
+        let records = needs_count.then(|| count_records(&download, spec));
+        paginator.finish(records.transpose()?).map_err(page_error)?;
+        Ok(download)
     }
 
     fn secret(&self, reference: &str) -> Result<String, StorageError> {
@@ -163,6 +160,44 @@ impl HttpConnector {
         let value = password(reference, &SecretOrigins::from_iter(origin), &self.root)?;
         Ok(String::from_utf8_lossy(&value).trim().to_owned())
     }
+}
+
+fn open(
+    download: &Arc<Download>,
+    spec: &SourceSpec<'_>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    let mut location = spec.location.clone();
+    if download.is_array {
+        location.shape.root.get_or_insert_default();
+    }
+
+    let spec = SourceSpec {
+        location: &location,
+        ..*spec
+    };
+    runi_formats::open_files(&spec, files(download, &spec), options)
+}
+
+/// Decodes all pages to count their records, including the malformed ones.
+fn count_records(download: &Arc<Download>, spec: &SourceSpec<'_>) -> Result<u64, StorageError> {
+    let unfiltered = SourceSpec {
+        read_before: None,
+        snapshot: None,
+        demand: None,
+        ..*spec
+    };
+    let source = open(download, &unfiltered, &ReadOptions::default());
+
+    let mut records = 0;
+    drain::<StorageError>(source, &mut |batch| {
+        if spec.interrupt.load(Relaxed) {
+            return Err(StorageError::Interrupted);
+        }
+        records += batch.records;
+        Ok(())
+    })?;
+    Ok(records)
 }
 
 fn is_plain_json(spec: &SourceSpec<'_>) -> bool {

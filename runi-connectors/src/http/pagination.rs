@@ -1,36 +1,52 @@
 //! Finds the next page, and detects pages that loop or that would be left unread.
+//!
+//! Only the arguments of the source end a download while pages still bring new records. Flags,
+//! links and totals that are detected by their names only judge the end. It is an error if a page
+//! or a total was announced and has not arrived. A next page that is rejected, repeated or
+//! endlessly empty is an error too, unless a flag had marked the last page. `more=` and `total=`
+//! replace the detection.
 
-use super::announcements::Announcements;
+use super::announcements::{NextPageSigns, Totals};
 use super::client::ApiResponse;
 use super::envelope::{Envelope, token};
 use runi_http::next_link;
-use runi_model::ir::Pagination;
+use runi_model::ir::{HttpRequest, PageHint, Pagination};
 use serde_json::Value;
 use std::collections::HashSet;
+use ureq::http::StatusCode;
 use url::Url;
 
 const MAX_PAGES: u64 = 1_000_000;
 /// An API that filters after it paginates can return many empty pages in a row.
 const MAX_EMPTY_PAGES: u64 = 1000;
+/// An API that can be polled may return a new cursor with each empty page after its last one.
+const MAX_EMPTY_PAGES_AFTER_LAST: u64 = 10;
 
 /// Why not all pages can be read. The message continues the sentence after the address.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PageError {
     #[error(
         "has another page, according to `{0}`; describe the pagination with `next=`, `cursor=`, \
-         `page=` or `offset=`, or read only the first page with `next=none`"
+         `page=` or `offset=`, read only the first page with `next=none`, or write `{1}=none` if \
+         `{0}` means something else"
     )]
-    Unread(String),
+    Unread(String, &'static str),
     #[error(
-        "ends before all that `{0}` announced has arrived; run again, and if that does not help, \
-         check the pagination arguments"
+        "ends before all that `{0}` announced has arrived; run again, check the pagination \
+         arguments, or write `{1}=none` if `{0}` does not describe this download"
     )]
-    Incomplete(String),
+    Incomplete(String, &'static str),
+    #[error("has no {0} at `{1}` in its first page; check `{2}=`")]
+    MissingHint(&'static str, String, &'static str),
     #[error(
-        "does not end: page {0} repeats an earlier one; check the names in the pagination arguments"
+        "does not end: page {0} repeats an earlier one; check the names in the pagination \
+         arguments, or name the flag that marks the last page with `more=`"
     )]
     Loop(u64),
-    #[error("does not end after {0} pages; narrow the query")]
+    #[error(
+        "does not end after {0} pages; narrow the query, or name the flag that marks the last page \
+         with `more=`"
+    )]
     Endless(u64),
     #[error(
         "has no JSON document as page {0} that is plain UTF-8 and at most 64 MiB, so its next page \
@@ -52,8 +68,16 @@ pub(super) enum PageError {
     NotAToken(String),
 }
 
+/// What follows from a response.
+pub(super) enum Step {
+    Next(Url),
+    End,
+    /// The previous page was the last one, and this response must be discarded.
+    PastEnd,
+}
+
 pub(super) struct Paginator<'a> {
-    pagination: &'a Pagination,
+    request: &'a HttpRequest,
     root: &'a [String],
     /// The address of the latest request.
     current: Url,
@@ -63,30 +87,42 @@ pub(super) struct Paginator<'a> {
     seen: HashSet<blake3::Hash>,
     /// The top-level keys of the earlier pages.
     known_keys: HashSet<String>,
-    announcements: Announcements,
+    /// The name of the header or field that announced a page which has not arrived.
+    announced_by: Option<String>,
+    /// Whether a flag has marked the last page, and no records have arrived since.
+    is_marked_last: bool,
+    /// Whether records have followed such a flag, which therefore means something else.
+    is_flag_refuted: bool,
+    totals: Totals<'a>,
+    /// Whether a page had the root, so that one without it has omitted an empty array.
+    has_root: bool,
     has_arrays: bool,
 }
 
 impl<'a> Paginator<'a> {
-    pub(super) fn new(pagination: &'a Pagination, root: &'a [String], first: Url) -> Self {
-        let announcements = match pagination {
-            Pagination::Offset(name) => Announcements::new(Some(number_in(&first, name)), 0),
+    pub(super) fn new(request: &'a HttpRequest, root: &'a [String], first: Url) -> Self {
+        let (skipped_records, skipped_pages) = match &request.pagination {
+            Pagination::Offset(name) => (Some(number_in(&first, name)), 0),
             Pagination::PageNumber(name) => {
                 let skipped_pages = number_in(&first, name).saturating_sub(1);
-                Announcements::new((skipped_pages == 0).then_some(0), skipped_pages)
+                ((skipped_pages == 0).then_some(0), skipped_pages)
             }
-            _ => Announcements::new(Some(0), 0),
+            _ => (Some(0), 0),
         };
 
         Self {
-            pagination,
+            request,
             root,
             seen: HashSet::from([blake3::hash(first.as_str().as_bytes())]),
             current: first,
             pages: 0,
             empty_pages: 0,
             known_keys: HashSet::new(),
-            announcements,
+            announced_by: None,
+            is_marked_last: false,
+            is_flag_refuted: false,
+            totals: Totals::new(&request.total, skipped_records, skipped_pages),
+            has_root: false,
             has_arrays: false,
         }
     }
@@ -96,23 +132,28 @@ impl<'a> Paginator<'a> {
         self.has_arrays
     }
 
-    /// Takes the status 404 for a later page, and returns whether it only means that the previous
-    /// page was the last one.
-    pub(super) fn is_past_end(&self) -> Result<bool, PageError> {
-        match self.announcements.unfulfilled() {
-            Some(name) => Err(PageError::Incomplete(name.to_owned())),
-            None => Ok(matches!(self.pagination, Pagination::PageNumber(_))),
+    /// Takes the error status of a later page, and returns whether there is no such page.
+    /// [`Self::finish`] decides whether there should have been one.
+    pub(super) fn ends_with(&mut self, status: StatusCode) -> bool {
+        self.pages += 1;
+
+        // Other statuses, such as 401 or 503, say nothing about the page.
+        if self.is_marked_last && matches!(status.as_u16(), 400 | 404 | 410 | 416 | 422) {
+            self.announced_by = None;
+            return true;
         }
+
+        let is_numbered = matches!(self.request.pagination, Pagination::PageNumber(_));
+        status == StatusCode::NOT_FOUND && (is_numbered || self.announced_by.is_some())
     }
 
-    /// Takes the response to the latest request, and returns the address of the next one. `body` is
-    /// `None` if it is too large to be parsed.
+    /// Takes the response to the latest request. `body` is `None` if it is too large to be parsed.
     pub(super) fn advance(
         &mut self,
         response: &ApiResponse,
         body: Option<&[u8]>,
         is_json: bool,
-    ) -> Result<Option<Url>, PageError> {
+    ) -> Result<Step, PageError> {
         self.pages += 1;
         let body = body.map(|body| {
             body.strip_prefix(b"\xEF\xBB\xBF")
@@ -131,44 +172,100 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Failed(self.pages));
         }
 
-        let records = envelope.as_ref().and_then(Envelope::records);
-        let is_empty = records.map_or(body.is_some_and(<[_]>::is_empty), <[_]>::is_empty);
+        if matches!(self.request.pagination, Pagination::None) {
+            return Ok(Step::End);
+        }
+
+        let envelope = envelope.as_ref();
+        let records = envelope.and_then(Envelope::records);
+        self.has_root |= records.is_some();
+        let is_blank = body.is_some_and(<[_]>::is_empty);
+        let omits_records = self.has_root && envelope.is_some();
+        let is_empty = records.map_or(is_blank || omits_records, <[_]>::is_empty);
+
         let content = records.and_then(|records| serde_json::to_vec(records).ok());
         if let Some(content) = content.as_deref().or(body).filter(|_| !is_empty)
             && !self.seen.insert(blake3::hash(content))
         {
-            return Err(PageError::Loop(self.pages));
-        }
-
-        let envelope = envelope.as_ref();
-        let sign = next_link(&response.headers)
-            .map(|_| "Link".to_owned())
-            .or_else(|| envelope?.sign_of_next_page(self.pages == 1));
-        let next = self.next_url(response, envelope, sign.is_some())?;
-
-        self.announcements
-            .add_page(&response.headers, envelope, is_empty);
-        // A response without a body is not the page that the previous one announced.
-        if sign.is_some() || !body.is_some_and(<[_]>::is_empty) {
-            let followed = next.as_ref().and_then(|_| self.next_field());
-            self.announcements.next_page = sign.or(followed);
-        }
-
-        let is_incomplete = envelope.is_some_and(Envelope::is_marked_incomplete);
-        match next {
-            // An API that can be polled ends with an empty page that leads to itself.
-            Some(next) if is_empty && next == self.current && !is_incomplete => {
-                self.announcements.next_page = None;
+            if !self.is_marked_last {
+                return Err(PageError::Loop(self.pages));
             }
-            Some(next) => return self.continue_at(next, is_empty).map(Some),
-            None => {}
+            self.announced_by = None;
+            return Ok(Step::PastEnd);
         }
-        self.check_end(envelope).map(|()| None)
+
+        let is_first = self.pages == 1;
+        let signs = NextPageSigns::find(&self.request.more, &response.headers, envelope, is_first);
+        self.totals.add_page(&response.headers, envelope, is_empty);
+        if is_first && !is_empty {
+            self.check_named_hints(&signs)?;
+        }
+
+        let next = match (&self.request.more, signs.has_more) {
+            (PageHint::Named(_), Some(false)) => None,
+            _ => self.next_url(response, envelope, signs.announced_by.is_some())?,
+        };
+        if next.is_none() && is_first && envelope.is_none() && !self.root.is_empty() {
+            return Err(PageError::NotJson(self.pages));
+        }
+
+        // A response without a body is not the page that the previous one announced.
+        if signs.announced_by.is_some() || !is_blank {
+            let followed = next.as_ref().and_then(|_| self.next_field());
+            self.announced_by = signs.announced_by.or(followed);
+        }
+        self.step(next, signs.has_more, is_empty)
+    }
+
+    /// A misspelled name must not turn a check off.
+    fn check_named_hints(&self, signs: &NextPageSigns) -> Result<(), PageError> {
+        match (&self.request.more, &self.request.total) {
+            (PageHint::Named(flag), _) if signs.has_more.is_none() => {
+                let name = flag.keys.join(".");
+                Err(PageError::MissingHint("boolean", name, "more"))
+            }
+            (_, PageHint::Named(keys)) if self.totals.is_empty() => {
+                Err(PageError::MissingHint("integer", keys.join("."), "total"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Decides whether to request `next`, which is always done after a page with records.
+    fn step(
+        &mut self,
+        next: Option<Url>,
+        has_more: Option<bool>,
+        is_empty: bool,
+    ) -> Result<Step, PageError> {
+        self.empty_pages = if is_empty { self.empty_pages + 1 } else { 0 };
+        self.is_flag_refuted |= self.is_marked_last && !is_empty;
+        self.is_marked_last =
+            !self.is_flag_refuted && has_more.map_or(self.is_marked_last, |has_more| !has_more);
+
+        let is_exhausted = match &next {
+            None => self.is_marked_last,
+            // An API that can be polled ends with an empty page that leads to itself.
+            Some(next) if *next == self.current => has_more != Some(true),
+            Some(next) => {
+                let is_known = self.seen.contains(&blake3::hash(next.as_str().as_bytes()));
+                self.is_marked_last && (is_known || self.empty_pages >= MAX_EMPTY_PAGES_AFTER_LAST)
+            }
+        };
+        if is_empty && is_exhausted {
+            self.announced_by = None;
+            return Ok(Step::End);
+        }
+
+        match next {
+            Some(next) => self.continue_at(next, is_empty).map(Step::Next),
+            None => Ok(Step::End),
+        }
     }
 
     /// The field that `next=` names, unless it belongs to a record, whose ID announces nothing.
     fn next_field(&self) -> Option<String> {
-        match self.pagination {
+        match &self.request.pagination {
             Pagination::NextUrl(keys) => Some(keys.join(".")),
             Pagination::Cursor { keys, .. } if !keys.starts_with(self.root) => Some(keys.join(".")),
             _ => None,
@@ -201,7 +298,7 @@ impl<'a> Paginator<'a> {
                 .ok_or(PageError::ForeignUrl)
         };
 
-        match self.pagination {
+        match &self.request.pagination {
             Pagination::None => Ok(None),
             Pagination::LinkHeader => next_link(&response.headers).map(resolve).transpose(),
             Pagination::NextUrl(keys) => next_token(envelope?, keys)?.map(resolve).transpose(),
@@ -211,9 +308,10 @@ impl<'a> Paginator<'a> {
             }
             Pagination::PageNumber(parameter) => {
                 let envelope = envelope?;
+                let page = number_in(&self.current, parameter);
                 let has_next = self.count_records(envelope)? > 0
                     || announces_next
-                    || envelope.has_pages_after(number_in(&self.current, parameter));
+                    || (self.request.total.is_detect() && envelope.has_pages_after(page));
                 Ok(has_next.then(|| self.increased(parameter, 1)))
             }
             Pagination::Offset(parameter) => {
@@ -239,7 +337,6 @@ impl<'a> Paginator<'a> {
     }
 
     fn continue_at(&mut self, next: Url, is_empty: bool) -> Result<Url, PageError> {
-        self.empty_pages = if is_empty { self.empty_pages + 1 } else { 0 };
         if self.pages >= MAX_PAGES || self.empty_pages >= MAX_EMPTY_PAGES {
             return Err(PageError::Endless(self.pages));
         }
@@ -254,20 +351,24 @@ impl<'a> Paginator<'a> {
         Ok(next)
     }
 
-    /// Fails if the pagination ends here, but the responses have announced more.
-    fn check_end(&self, envelope: Option<&Envelope<'_>>) -> Result<(), PageError> {
-        if matches!(self.pagination, Pagination::None) {
-            return Ok(());
+    /// Whether [`Self::finish`] needs the number of decoded records.
+    pub(super) fn needs_record_count(&self) -> bool {
+        self.totals.needs_record_count()
+    }
+
+    /// Fails if the responses have announced more than has arrived.
+    pub(super) fn finish(mut self, decoded_records: Option<u64>) -> Result<(), PageError> {
+        if let Some(records) = decoded_records {
+            self.totals.set_records(records);
         }
 
-        let is_first = self.pages == 1;
-        if is_first && envelope.is_none() && !self.root.is_empty() {
-            return Err(PageError::NotJson(self.pages));
-        }
-
-        match self.announcements.unfulfilled() {
-            Some(name) if is_first => Err(PageError::Unread(name.to_owned())),
-            Some(name) => Err(PageError::Incomplete(name.to_owned())),
+        let page = self.announced_by.as_deref().map(|name| (name, "more"));
+        let total = self.totals.unmet().map(|name| (name, "total"));
+        match page.or(total) {
+            Some((name, argument)) if self.pages == 1 => {
+                Err(PageError::Unread(name.to_owned(), argument))
+            }
+            Some((name, argument)) => Err(PageError::Incomplete(name.to_owned(), argument)),
             None => Ok(()),
         }
     }
@@ -280,7 +381,6 @@ fn number_in(url: &Url, parameter: &str) -> u64 {
 }
 
 fn next_token(envelope: &Envelope<'_>, keys: &[String]) -> Result<Option<String>, PageError> {
-    let parent = keys.split_last().map_or(keys, |(_, parent)| parent);
     match envelope.get(keys) {
         Some(Value::Object(entries)) if !entries.is_empty() => {
             Err(PageError::NotAToken(keys.join(".")))
@@ -288,9 +388,7 @@ fn next_token(envelope: &Envelope<'_>, keys: &[String]) -> Result<Option<String>
         Some(Value::Array(items)) if !items.is_empty() => Err(PageError::NotAToken(keys.join("."))),
         // Its digits were rounded.
         Some(value) if value.is_f64() => Err(PageError::NotAToken(keys.join("."))),
-        value => Ok(value
-            .and_then(token)
-            .filter(|_| !envelope.is_marked_last(parent))),
+        value => Ok(value.and_then(token)),
     }
 }
 

@@ -2,11 +2,15 @@
 
 use globset::GlobSet;
 use runi_model::glob::{is_glob, literal_prefix, matcher, trim_path};
+use runi_model::ir::canonical_address;
+use runi_model::location_pattern::LocationPattern;
 
 /// The path of a source or sink. Relative paths are converted to paths from the repository's root.
 #[derive(Debug, Clone)]
 pub(crate) struct DataPath {
+    /// The same for all spellings of an address, so it lacks the storage account.
     text: String,
+    location: LocationPattern,
     /// Set if the path is a glob.
     glob: Option<GlobSet>,
 }
@@ -21,6 +25,7 @@ impl DataPath {
             return None;
         }
         let is_glob = is_glob(path);
+        let address = canonical_address(path);
         let text = if is_absolute(path) || directory.is_empty() {
             path.to_owned()
         } else if path == "." {
@@ -30,8 +35,25 @@ impl DataPath {
         } else {
             format!("{directory}/{path}")
         };
+        let location = LocationPattern::new(&text);
+        let text = address.unwrap_or(text);
         let glob = is_glob.then(|| matcher(&text)).flatten();
-        Some(Self { text, glob })
+        Some(Self {
+            text,
+            location,
+            glob,
+        })
+    }
+
+    /// Unlike [`Self::as_str`], it differs between storage accounts.
+    pub(crate) fn key(&self) -> String {
+        self.location.key()
+    }
+
+    /// `false` only if this path and `address` name different storage accounts.
+    pub(crate) fn may_share_account(&self, address: &str) -> bool {
+        self.location
+            .may_share_account(&LocationPattern::new(address))
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -50,7 +72,8 @@ impl DataPath {
                     .as_ref()
                     .is_some_and(|glob| glob.is_match(&literal.text))
         };
-        self.text == other.text || matches(&self.glob, other) || matches(&other.glob, self)
+        self.location.may_share_account(&other.location)
+            && (self.text == other.text || matches(&self.glob, other) || matches(&other.glob, self))
     }
 
     /// Whether a workspace in this directory can refer to the path.
@@ -126,6 +149,21 @@ mod tests {
                 data_path("a", "s3://bucket/x"),
                 data_path("b", "s3://bucket/x/"),
                 true,
+            ),
+            (
+                data_path("a", "s3a://bucket/x/*.csv"),
+                data_path("b", "s3://bucket/x/a.csv"),
+                true,
+            ),
+            (
+                data_path("a", "az://x/t"),
+                data_path("b", "abfss://x@a.dfs.net/t"),
+                true,
+            ),
+            (
+                data_path("a", "abfss://x@a.dfs.net/t"),
+                data_path("b", "abfss://x@b.dfs.net/t"),
+                false,
             ),
             (
                 data_path("", "teams/*/out/*.csv"),

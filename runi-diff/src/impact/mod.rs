@@ -459,12 +459,17 @@ impl<'a> ImpactIndex<'a> {
             .by_glob
             .iter()
             .filter(|(glob, _)| glob.overlaps(&path) || glob.as_str().starts_with(&directory));
+        let is_in_account = |reader: &PlanPosition| {
+            matches!(self.node(*reader), Some((_, PipelineNode { kind: NodeKind::Source(source), .. }))
+                if path.may_share_account(&source.location.path))
+        };
 
         exact
             .chain(above)
             .chain(below)
             .chain(globs.map(|(_, reader)| reader))
             .copied()
+            .filter(is_in_account)
             .collect()
     }
 

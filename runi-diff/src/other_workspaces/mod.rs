@@ -164,11 +164,7 @@ impl WorkspaceSearch<'_> {
             make_engine: self.make_engine,
         };
         let mut opened: BTreeMap<String, SearchedWorkspace> = BTreeMap::new();
-        let mut followed: BTreeSet<String> = start
-            .read
-            .iter()
-            .map(|path| path.as_str().to_owned())
-            .collect();
+        let mut followed: BTreeSet<String> = start.read.iter().map(DataPath::key).collect();
         let (mut wanted, mut is_first) = (start, true);
 
         while !wanted.is_empty() {

@@ -253,9 +253,7 @@ impl SearchedWorkspace {
         let paths = plans
             .flat_map(|plan| &plan.sinks)
             .filter_map(|sink| DataPath::new(&self.directory, &sink.location.path));
-        paths
-            .filter(|path| followed.insert(path.as_str().to_owned()))
-            .collect()
+        paths.filter(|path| followed.insert(path.key())).collect()
     }
 
     /// The plans, if they changed during the search.

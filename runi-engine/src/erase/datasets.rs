@@ -2,8 +2,9 @@
 
 use super::flow::{ColumnId, ValueFlow, ValueFlows, trace};
 use runi_model::contract::{Contract, Mask};
-use runi_model::glob::{matcher, parents, trim_path};
+use runi_model::glob::{matcher, parents};
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkColumn, SinkNode, SourceNode};
+use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A `hash` or `tokenise` mask.
@@ -223,8 +224,9 @@ impl<'a> ErasureDatasets<'a> {
         let columns: Vec<_> = sink.columns.iter().map(column).collect();
 
         let location = sink.location.of_all_intervals();
+        let identity = LocationPattern::new(&location.path);
         let is_same = |dataset: &ErasureDataset<'_>| {
-            dataset.sink.is_some() && trim_path(&dataset.location.path) == trim_path(&location.path)
+            dataset.sink.is_some() && LocationPattern::new(&dataset.location.path) == identity
         };
         let at = self.all.iter().position(is_same).unwrap_or(self.all.len());
         if at == self.all.len() {
@@ -287,7 +289,13 @@ fn apply_mask(
 
 /// Whether a source with this path or glob reads an output.
 pub(super) fn reads(source: &str, output: &DataLocation, partition: &[String]) -> bool {
-    let (source, written) = (trim_path(source), trim_path(&output.path));
+    let [source, written] = [source, output.path.as_str()].map(LocationPattern::new);
+    if !source.may_share_account(&written) {
+        return false;
+    }
+
+    let (source, written) = (source.canonical(), written.canonical());
+    let (source, written) = (source.as_str(), written.as_str());
     let matches = |glob: &str, path: &str| matcher(glob).is_some_and(|glob| glob.is_match(path));
     source == written
         || parents(source).any(|parent| parent == written)
@@ -296,5 +304,5 @@ pub(super) fn reads(source: &str, output: &DataLocation, partition: &[String]) -
         || matches(written, source)
         || output
             .partition_files(partition)
-            .is_some_and(|files| matches(source, &files))
+            .is_some_and(|files| matches(source, &LocationPattern::new(&files).canonical()))
 }

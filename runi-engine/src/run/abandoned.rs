@@ -9,8 +9,8 @@ use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::DatasetState;
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::run::STATE_DIVERGED;
-use runi_model::glob::trim_path;
 use runi_model::ir::{DataLocation, Pipeline, StorageFormat, UpstreamSink};
+use runi_model::location_pattern::is_same_location;
 
 /// Checks that no source reads such outdated rows.
 ///
@@ -50,7 +50,7 @@ fn newer_location(
     sink: &UpstreamSink,
     options: &RunOptions,
 ) -> Option<String> {
-    let reads_sink = trim_path(&sink.path) == trim_path(&location.path);
+    let reads_sink = is_same_location(&sink.path, &location.path);
     let path = sink.alternative_path.as_ref().filter(|_| reads_sink)?;
     // Files of all formats store their state in the same way.
     let format = if location.format == StorageFormat::Delta {

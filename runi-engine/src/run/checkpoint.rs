@@ -692,9 +692,10 @@ pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
 fn skipped_deletes_error(pipeline: &Pipeline, source: &str, sink: &SinkNode) -> EngineError {
     let slug = &pipeline.slug;
     let why = format!(
-        "source `{source}` has to be read from the start, which skips its deletes, but the table \
-         already has rows; reload it with `runi run {slug} --full-refresh`, or keep the rows that \
-         the source lacks with `runi run {slug} --accept-gaps`"
+        "source `{source}` has to be read from the start, which skips its deletes, so the table \
+         would keep existing rows that the source no longer has; nothing was changed. To keep \
+         them, run `runi run {slug} --accept-gaps` once. To delete all rows of the table and \
+         reload it, preview that with `runi run {slug} --full-refresh`"
     );
     checkpoint_error(&sink.name, &why)
 }

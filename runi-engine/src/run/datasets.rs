@@ -44,6 +44,16 @@ pub(crate) struct CodeFingerprint {
     definition: Fingerprint,
 }
 
+/// The path of a location on all nodes, which may know a server by different names.
+pub(crate) fn path_without_server(location: &DataLocation) -> String {
+    if location.format.connection().is_none() {
+        return location.path.clone();
+    }
+
+    // The scheme and the server are the first three parts of `postgres://host/database/table`.
+    location.path.splitn(4, '/').skip(3).collect()
+}
+
 /// Identifies everything besides the inputs that determines the rows of a scenario. It is the same
 /// for all intervals, and survives a rename.
 pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> CodeFingerprint {
@@ -60,11 +70,7 @@ pub(crate) fn code_fingerprint(pipeline: &Pipeline) -> CodeFingerprint {
         if let Some(unbound) = pipeline.unbound_locations.get(index) {
             location.clone_from(unbound);
         }
-        // Nodes may know a server by different names. The scheme and the server are the first
-        // three parts of `postgres://host/database/table`.
-        if location.format.connection().is_some() {
-            location.path = location.path.splitn(4, '/').skip(3).collect();
-        }
+        location.path = path_without_server(location);
     }
 
     let is_bound_per_run =
@@ -500,6 +506,11 @@ impl Datasets {
     /// The checkpoint of the scenario in the dataset of a sink.
     pub(super) fn checkpoint(&self, sink: &SinkNode) -> Option<&StoredCheckpoint> {
         self.by_sink.get(&sink.name)?.checkpoint.as_ref()
+    }
+
+    /// Whether the dataset of a sink has rows before the run.
+    pub(super) fn has_rows(&self, sink: &str) -> bool {
+        self.by_sink.get(sink).is_some_and(|it| it.has_rows)
     }
 
     /// Whether the table of a data sink has rows that stay unless the run delivers their keys.

@@ -25,7 +25,7 @@ use runi_io::run_log::RunLog;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
 use runi_io::source::{OpenSource, SchemaDrift};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, WriteMode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, WriteMode};
 use runi_model::record::{
     DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, UnwrittenRecord,
     VerdictRecord,
@@ -187,7 +187,13 @@ pub(crate) fn finish(
 
     if let Some(stream) = &context.stream {
         let outputs = staged.into_iter().chain(quarantined).collect();
-        return commit_stream_batch(pipeline, stream, outputs, context, record, journal);
+        let mut batch = unknown_batch(pipeline, context);
+        if stream.replaces_all_rows(context) {
+            batch.all_quarantined = all_quarantined(pipeline, execution);
+        }
+        stream.count_once(record);
+        let decided = stream.decide(outputs, batch, context)?;
+        return commit_stream_batch(pipeline, stream, decided, context, record, journal);
     }
 
     if context.recorded {
@@ -289,6 +295,11 @@ fn all_quarantined(pipeline: &Pipeline, execution: &Execution) -> BTreeSet<Strin
         return sinks;
     }
 
+    let allows_empty = |sink: &SinkNode| match &execution.context.stream {
+        Some(stream) => stream.allows_empty(&sink.name),
+        None => sink.allow_empty,
+    };
+
     let mut views: BTreeSet<NodeId> = BTreeSet::new();
     for node in &pipeline.nodes {
         let mut trees = execution.trees.iter();
@@ -313,7 +324,7 @@ fn all_quarantined(pipeline: &Pipeline, execution: &Execution) -> BTreeSet<Strin
             .iter()
             .filter(|sink| is_affected || sink.meter.has_quarantined_all())
             .filter_map(|sink| pipeline.sinks.get(execution.data_sinks.get(sink.slot)?.0))
-            .filter(|sink| !sink.allow_empty)
+            .filter(|sink| !allows_empty(sink))
             .map(|sink| sink.name.clone());
         sinks.extend(names);
     }
@@ -668,13 +679,11 @@ fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
 fn commit_stream_batch(
     pipeline: &Pipeline,
     stream: &StreamBatch,
-    outputs: Vec<(String, BoxedStagedOutput)>,
+    (outputs, batch): (Vec<(String, BoxedStagedOutput)>, BatchIdentity),
     context: &RunContext,
     record: &mut RunRecord,
     journal: &mut Option<CommitJournal>,
 ) -> Result<(), EngineError> {
-    stream.count_once(record);
-    let (outputs, batch) = stream.decide(outputs, unknown_batch(pipeline, context), context)?;
     (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
 
     let committed = commit_run(

@@ -1,9 +1,9 @@
 //! The dependencies between the scenarios of one command, and the queue of those that are ready.
 
 use crate::error::EngineError;
-use runi_model::glob::trim_path;
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{DataLocation, Pipeline};
+use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hands out each scenario once all that it waits for have ended. Indexes are in dependency order.
@@ -36,7 +36,7 @@ impl ReadyQueue {
         };
 
         let data = data_graph(&sorted);
-        let mut last_users: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut last_users: BTreeMap<String, usize> = BTreeMap::new();
         let mut predecessors = Vec::new();
         for (index, pipeline) in sorted.iter().enumerate() {
             let mut before = data.upstream(index).to_vec();
@@ -124,11 +124,12 @@ fn data_graph(pipelines: &[&Pipeline]) -> ScenarioGraph {
 
 /// The datasets that a scenario writes, and the database files that it opens, which have one lock
 /// for all tables.
-fn exclusive_resources(pipeline: &Pipeline) -> BTreeSet<&str> {
+fn exclusive_resources(pipeline: &Pipeline) -> BTreeSet<String> {
     let datasets = pipeline
         .sinks
         .iter()
         .map(|sink| sink.location.path.as_str());
     let files = pipeline.locations().filter_map(DataLocation::database_file);
-    datasets.chain(files).map(trim_path).collect()
+    let locations = datasets.chain(files).map(LocationPattern::new);
+    locations.map(|location| location.canonical()).collect()
 }

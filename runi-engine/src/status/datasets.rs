@@ -1,11 +1,13 @@
 //! Describes the datasets and the intervals of a scenario, for listings.
 
-use super::{OutputState, ScenarioState};
+use super::{OutputState, ScenarioState, StaleReason};
 use crate::error::EngineError;
 use crate::run::datasets::writer_id;
 use runi_io::ErrorCategory;
 use runi_io::connector::StateTarget;
+use runi_io::dataset::RowIntegrity;
 use runi_model::interval::Interval;
+use runi_model::ir::RowRoute;
 use serde::Serialize;
 
 /// The dataset of one sink.
@@ -81,6 +83,54 @@ impl ScenarioState<'_> {
             has_rows_of_older_code,
             other_writers,
         })
+    }
+
+    /// Whether the outputs record their loads. Otherwise, no load does not mean that there are no rows.
+    #[must_use]
+    pub fn records_loads(&self) -> bool {
+        !self.outputs.is_empty() && self.tracked().all(|output| output.writer.is_some())
+    }
+
+    /// Whether an output of a scenario without intervals was deleted or emptied.
+    #[must_use]
+    pub fn has_missing_output(&self) -> bool {
+        let is_missing = |output: &OutputState<'_>| {
+            let lacks_load = output.writer.is_some() && output.record(None).is_none();
+            let is_emptied = output.stored.integrity == RowIntegrity::Emptied;
+            !output.stored.has_rows && (lacks_load || is_emptied)
+        };
+        self.pipeline.interval.is_none() && self.data_outputs().into_iter().any(is_missing)
+    }
+
+    /// Which output another tool has changed. Unlike [`Self::status`], it does not look at the
+    /// inputs, whose changes would take precedence. Of several intervals, it verifies the newest.
+    ///
+    /// # Errors
+    /// If the rows of an output cannot be verified.
+    pub fn modified_output(&self) -> Result<Option<StaleReason>, EngineError> {
+        let newest = self.loaded_intervals().map(|(interval, _)| interval).max();
+        if self.has_missing_output() || (self.pipeline.interval.is_some() && newest.is_none()) {
+            return Ok(None);
+        }
+
+        for output in self.data_outputs() {
+            // The checksum of a database table takes a full scan, whose locks can fail a run.
+            let is_verified = !output.sink.location.format.is_database();
+            if (newest.is_none() && output.is_modified())
+                || (is_verified && output.has_external_changes(newest, self.options)?)
+            {
+                return Ok(Some(StaleReason::OutputModified(output.sink.name.clone())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The outputs other than quarantines, which users may truncate or delete.
+    fn data_outputs(&self) -> Vec<&OutputState<'_>> {
+        let outputs = self.outputs.iter();
+        outputs
+            .filter(|output| output.sink.route != RowRoute::Invalid)
+            .collect()
     }
 
     /// Lists the completed intervals and the gaps between them.

@@ -11,6 +11,7 @@ use super::versions::{
 };
 use super::volatility::volatility;
 use crate::run::RunOptions;
+use crate::run::datasets::path_without_server;
 use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset};
 use runi_io::secret::find_key;
@@ -21,6 +22,7 @@ use runi_model::ir::{
 use runi_model::zone::Zone;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 /// How the inputs of a completed interval differ from those of its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub(crate) enum InputChange {
     Loaded,
     /// Another tool has changed an input. That may be a correction or the purge of old rows, after
     /// which a reload would delete the results of the interval. The same applies if an input cannot
-    /// be read.
+    /// be read, or if the interval was loaded from other sources.
     Ambiguous,
 }
 
@@ -97,6 +99,10 @@ pub(crate) struct InputVersions {
     own: Vec<Input>,
     /// The hashes of `own`.
     own_version: IntervalVersion,
+    /// The hash behind [`InputFingerprint::sources`]. Like `own_version`, it depends on their order.
+    sources: u64,
+    /// The hash behind [`InputFingerprint::basis`].
+    basis: u64,
     /// Whether another tool may be the cause of a change of [`IntervalVersion::edits`].
     may_be_foreign: bool,
     /// See [`UpstreamDataset::has_wide_loads`].
@@ -127,11 +133,19 @@ impl InputVersions {
                 loads: Fingerprint::from_bits(self.own_version.loads),
                 edits: self.own_version.edits as u32,
                 shared: combine(&self.shared).to_bits() as u32,
+                sources: short_hash(self.sources),
+                basis: short_hash(self.basis),
             });
         }
         self.uncertainty()
             .is_none()
             .then(|| combine(self.all()).into())
+    }
+
+    /// Whether `load` has read its interval from the sources of the current `code`. `None` if that
+    /// is unknown.
+    pub(super) fn has_sources_of(&self, load: &LoadRecord, code: Fingerprint) -> Option<bool> {
+        load.has_same_sources(code, short_hash(self.sources))
     }
 
     /// The value for [`RunRecord::input_versions`](runi_model::record::RunRecord::input_versions).
@@ -178,7 +192,11 @@ impl InputVersions {
 
     /// How the interval's own inputs differ from those of its `loads`. An interval whose input was
     /// archived or deleted cannot be loaded again, so it counts as unchanged.
-    pub(super) fn interval_change(&self, loads: &[LoadRecord]) -> Option<InputChange> {
+    pub(super) fn interval_change(
+        &self,
+        loads: &[LoadRecord],
+        code: Fingerprint,
+    ) -> Option<InputChange> {
         if self.read_failure().is_some() {
             return Some(InputChange::Ambiguous);
         }
@@ -195,8 +213,16 @@ impl InputVersions {
         let is_loaded = loads.iter().any(|load| has_other_loads(load, current));
         let is_edited = loads.iter().any(|load| has_other_edits(load, current));
 
-        // A wide load also affects the intervals whose rows are long gone.
-        if is_edited && self.may_be_foreign && (!is_loaded || self.has_wide_loads) {
+        // The versions of other sources differ whether or not they have the rows of the interval.
+        let is_comparable = |load: &LoadRecord| self.has_sources_of(load, code) == Some(true);
+        if (is_loaded || is_edited) && !loads.iter().all(is_comparable) {
+            return Some(InputChange::Ambiguous);
+        }
+
+        // A wide load or another key also affects the intervals whose rows are long gone.
+        let has_other_basis = |load: &LoadRecord| load.has_other_basis(short_hash(self.basis));
+        let is_wide = self.has_wide_loads || loads.iter().any(has_other_basis);
+        if is_edited && self.may_be_foreign && (!is_loaded || is_wide) {
             Some(InputChange::Ambiguous)
         } else {
             (is_loaded || is_edited).then_some(InputChange::Loaded)
@@ -211,6 +237,11 @@ impl InputVersions {
     fn all(&self) -> impl Iterator<Item = &Input> {
         self.own.iter().chain(&self.shared)
     }
+}
+
+/// Always `Some`, because `None` marks a state that lacks the hash.
+fn short_hash(hash: u64) -> Option<NonZeroU32> {
+    NonZeroU32::new((hash as u32).max(1))
 }
 
 /// Names are left out: renaming a source changes the code, and not the inputs.
@@ -270,15 +301,18 @@ pub(super) struct ScenarioInputs<'a> {
 impl<'a> ScenarioInputs<'a> {
     pub(super) fn observe(pipeline: &Pipeline, options: &'a RunOptions) -> Self {
         let keys = keys(pipeline, options);
+        let key_version = combine(&keys).to_bits();
         let mut inputs = Self {
             options,
             common: InputVersions {
                 has_interval: pipeline.interval.is_some(),
                 own_version: IntervalVersion {
-                    loads: combine(&keys).to_bits(),
+                    loads: key_version,
                     edits: 0,
                 },
                 own: keys,
+                sources: 0,
+                basis: key_version,
                 may_be_foreign: false,
                 has_wide_loads: false,
                 shared: vec![settings(pipeline)],
@@ -326,6 +360,7 @@ impl<'a> ScenarioInputs<'a> {
             let dataset = dataset.unwrap_or_default();
             let path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
             let part = SourcePart::Path(Box::new(path));
+            self.identify_source(location);
             self.by_interval.push(IntervalSource { name, part });
             return;
         }
@@ -370,6 +405,11 @@ impl<'a> ScenarioInputs<'a> {
             }
         }
 
+        // A source that is selected by time counts even before its state records any times.
+        if !upstream.is_empty() || !source.time_columns.is_empty() {
+            self.identify_source(location);
+            self.identify_selection(selection);
+        }
         if upstream.is_empty() && !source.time_columns.is_empty() {
             self.purgeable.push((location.clone(), None));
         }
@@ -381,6 +421,23 @@ impl<'a> ScenarioInputs<'a> {
             };
             self.by_interval.push(IntervalSource { name, part });
         }
+    }
+
+    /// Adds a source to [`InputFingerprint::sources`]. Its name and its options are left out.
+    fn identify_source(&mut self, location: &DataLocation) {
+        let connection = location.format.connection().unwrap_or_default();
+        let path = path_without_server(location);
+        let source = Fingerprint::of([connection, path.as_str()]);
+
+        self.common.sources = mix(self.common.sources, source.to_bits());
+    }
+
+    /// Adds to [`InputFingerprint::basis`] how the intervals of a source select their rows.
+    fn identify_selection(&mut self, selection: RowSelection<'_>) {
+        let range = serde_json::json!([selection.is_confined, selection.lookahead]).to_string();
+        let parts = selection.time_columns.iter().chain([&range]);
+
+        self.common.basis = mix(self.common.basis, Fingerprint::of(parts).to_bits());
     }
 
     /// Returns the dataset of the input `name`. If its state cannot be read, no interval is fresh.

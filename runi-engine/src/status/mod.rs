@@ -184,6 +184,12 @@ impl OutputState<'_> {
         Ok(is_changed)
     }
 
+    /// Whether the state alone shows that another tool has changed the rows.
+    fn is_modified(&self) -> bool {
+        let needs_repair = self.writer.as_ref().is_some_and(|it| it.needs_repair);
+        self.stored.integrity != RowIntegrity::Intact || needs_repair
+    }
+
     fn record(&self, interval: Option<Interval>) -> Option<LoadRecord> {
         self.writer.as_ref()?.load_of(interval).copied()
     }
@@ -284,9 +290,18 @@ impl<'a> ScenarioState<'a> {
         };
 
         let reason = if interval.is_some_and(|interval| !self.is_in_lookback(interval, now)) {
-            versions
-                .read_failure()
-                .or_else(|| versions.interval_change(&records).map(|_| changed()))
+            // Other sources are an edit, so `--adopt` records their versions and keeps the rows.
+            let has_other_sources =
+                |record: &LoadRecord| versions.has_sources_of(record, self.code) == Some(false);
+            versions.read_failure().or_else(|| {
+                versions.interval_change(&records, self.code)?;
+                let is_edited = records.iter().any(has_other_sources);
+                Some(if is_edited {
+                    StaleReason::CodeChanged
+                } else {
+                    changed()
+                })
+            })
         } else {
             let current = versions.fingerprint();
             let is_other = |record: &LoadRecord| record.input_versions != current;
@@ -322,14 +337,7 @@ impl<'a> ScenarioState<'a> {
 
     /// A change of the outputs, or of the scenario's name, that only a run can record.
     fn unrecorded_change(&self) -> Option<StaleReason> {
-        let is_modified = |output: &&OutputState<'_>| {
-            output.stored.integrity != RowIntegrity::Intact
-                || output
-                    .writer
-                    .as_ref()
-                    .is_some_and(|writer| writer.needs_repair)
-        };
-        if let Some(output) = self.tracked().find(is_modified) {
+        if let Some(output) = self.tracked().find(|output| output.is_modified()) {
             return Some(StaleReason::OutputModified(output.sink.name.clone()));
         }
 
@@ -352,7 +360,7 @@ impl<'a> ScenarioState<'a> {
         let versions = self.inputs().versions(Some(interval));
         let change = self
             .records(Some(interval))
-            .and_then(|records| versions.interval_change(&records));
+            .and_then(|records| versions.interval_change(&records, self.code));
 
         match change {
             None => versions.are_available(),
@@ -458,7 +466,7 @@ impl<'a> ScenarioState<'a> {
         let change = |interval: Interval| {
             let records = self.records(Some(interval))?;
             let versions = self.inputs().versions(Some(interval));
-            Some((interval, versions.interval_change(&records)?))
+            Some((interval, versions.interval_change(&records, self.code)?))
         };
         candidates.into_iter().filter_map(change).collect()
     }

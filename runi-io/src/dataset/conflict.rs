@@ -173,8 +173,8 @@ pub enum StateConflict {
     WouldShrink { stored: u64, loaded: u64 },
 
     #[error(
-        "this run would empty an interval with {} that is only reloaded because the code has \
-         changed, and that the sources may have purged",
+        "this run would empty an interval with {} that is only reloaded because the code or a \
+         key has changed, and that the sources may have purged",
         plural(*rows, "row")
     )]
     WouldEmptyInterval { rows: u64 },
@@ -184,6 +184,13 @@ pub enum StateConflict {
         plural(*rows, "row")
     )]
     IntervalPurged { rows: u64 },
+
+    #[error(
+        "this interval has {} from other sources, and this run would replace them with only \
+         {loaded}",
+        plural(*stored, "row")
+    )]
+    SourcesReplaced { stored: u64, loaded: u64 },
 
     #[error("it was loaded with `mode=history`, and another mode would not preserve its versions")]
     HistoryReplaced,
@@ -295,6 +302,7 @@ impl StateConflict {
             | Self::WouldShrink { .. }
             | Self::WouldEmptyInterval { .. }
             | Self::IntervalPurged { .. }
+            | Self::SourcesReplaced { .. }
             | Self::HistoryReplaced
             | Self::VersionsRewritten { .. }
             | Self::Cascade { .. } => DELETE_REJECTED.id,
@@ -430,6 +438,9 @@ impl StateConflict {
             }
             Self::IntervalsOverlap => "replace by a column that differs between intervals, or \
                  add `allow_overlap=true` to the sink"
+                .to_owned(),
+            Self::SourcesReplaced { .. } => "add `--adopt` to keep the loaded intervals, choose a \
+                 later `--start`, or add `--force` if the new sources are complete"
                 .to_owned(),
             Self::WouldEmptyInterval { .. } => format!(
                 "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"

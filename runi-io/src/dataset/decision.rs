@@ -252,7 +252,13 @@ impl LoadComparison<'_> {
         };
 
         let versions = previous.input_versions.zip(record.input_versions);
+        let may_be_purged = record.rows == 0
+            && previous.has_other_basis(record.basis())
+            && !previous.is_corrected_by(record);
+        // The versions of other sources do not show a change of the interval's input.
         let is_unchanged = self.has_same_inputs()
+            || may_be_purged
+            || previous.has_same_sources(record.code, record.sources()) == Some(false)
             || versions.is_some_and(|(old, new)| (old.loads, old.edits) == (new.loads, new.edits));
         // A scenario that reads its own output would count the rows of the interval twice.
         let is_current =

@@ -54,13 +54,14 @@ impl TargetChanges {
                 table: table.clone(),
             });
         }
-        if spec.resolution == Resolution::FullRefresh {
-            return Ok(());
-        }
 
         // This also protects a single file and a table with retractions, which may otherwise be emptied.
+        // A full refresh consents to replacing the rows, not to losing them to a broken input.
         if self.is_emptied && is_all_quarantined {
             return Err(StateConflict::AllQuarantined);
+        }
+        if spec.resolution == Resolution::FullRefresh {
+            return Ok(());
         }
 
         // The source has named each key that is retracted. But after an edit, a wrong filter may have

@@ -10,6 +10,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -85,15 +86,20 @@ pub struct InputFingerprint {
     pub edits: u32,
     /// Changes with the inputs that all intervals share, such as lookup tables.
     pub shared: u32,
+    /// Identifies the sources of which each interval reads its own part. `loads` and `edits` are
+    /// only comparable for the same sources. `None` without an interval, and in older states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<NonZeroU32>,
+    /// Identifies the keys, and how an interval selects its rows by time. These change `loads`
+    /// without any upstream load. `None` without an interval, and in older states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<NonZeroU32>,
 }
 
 impl InputFingerprint {
-    /// Marks an interval whose reload a restore has undone. It matches no version of the inputs.
-    pub const UNDONE_RELOAD: Self = Self {
-        loads: Fingerprint(u64::MAX),
-        edits: 0,
-        shared: 0,
-    };
+    /// The `loads` of an interval whose reload a restore has undone. They match no version of the
+    /// inputs.
+    const UNDONE_RELOAD: Fingerprint = Fingerprint(u64::MAX);
 }
 
 impl From<Fingerprint> for InputFingerprint {
@@ -221,7 +227,53 @@ impl LoadRecord {
     /// Whether a restore has brought this load back, although its inputs had changed since.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
-        self.input_versions == Some(InputFingerprint::UNDONE_RELOAD)
+        self.input_versions
+            .is_some_and(|versions| versions.loads == InputFingerprint::UNDONE_RELOAD)
+    }
+
+    pub(super) fn mark_superseded(&mut self) {
+        self.input_versions = Some(InputFingerprint {
+            sources: self.sources(),
+            basis: self.basis(),
+            ..InputFingerprint::from(InputFingerprint::UNDONE_RELOAD)
+        });
+    }
+
+    /// Whether a run with this `code` and these [`InputFingerprint::sources`] reads the interval
+    /// from the same sources as this load. `None` if that is unknown.
+    #[must_use]
+    pub fn has_same_sources(&self, code: Fingerprint, sources: Option<NonZeroU32>) -> Option<bool> {
+        if self.sources().is_some() == sources.is_some() {
+            Some(self.sources() == sources)
+        } else {
+            // An older state does not record the sources, but their locations are part of the code.
+            (self.code == code).then_some(true)
+        }
+    }
+
+    pub(super) fn sources(&self) -> Option<NonZeroU32> {
+        self.input_versions?.sources
+    }
+
+    /// Whether this load is known to have had another [`InputFingerprint::basis`].
+    #[must_use]
+    pub fn has_other_basis(&self, basis: Option<NonZeroU32>) -> bool {
+        self.basis().zip(basis).is_some_and(|(old, new)| old != new)
+    }
+
+    pub(super) fn basis(&self) -> Option<NonZeroU32> {
+        self.input_versions?.basis
+    }
+
+    /// Whether the input versions of a `later` load show that the input of the interval has changed.
+    pub(super) fn is_corrected_by(&self, later: &Self) -> bool {
+        let Some((old, new)) = self.input_versions.zip(later.input_versions) else {
+            return false;
+        };
+
+        let is_loaded = old.loads != new.loads && !self.has_other_basis(new.basis);
+        self.has_same_sources(later.code, new.sources) == Some(true)
+            && (is_loaded || old.edits != new.edits)
     }
 
     /// Whether only a `later` load of the interval shows that the inputs have changed, because
@@ -502,13 +554,16 @@ impl PackedValue for LoadRecord {
     fn pack(&self) -> Self::Words {
         let inputs = self.inputs.unwrap_or_default();
         let versions = self.input_versions.unwrap_or_default();
+        let sources = versions.sources.map_or(0, NonZeroU32::get);
+        let basis = versions.basis.map_or(0, NonZeroU32::get);
         [
             self.code.0,
             inputs.0,
             self.scenario.unwrap_or_default().0,
             versions.loads.0,
-            versions.edits.into(),
-            versions.shared.into(),
+            // The upper halves are zero in older states.
+            (u64::from(basis) << 32) | u64::from(versions.edits),
+            (u64::from(sources) << 32) | u64::from(versions.shared),
             self.output.0,
             // They are usually equal, and a constant takes no space.
             self.origin.0 ^ inputs.0,
@@ -532,6 +587,8 @@ impl PackedValue for LoadRecord {
             loads,
             edits: edits as u32,
             shared: shared as u32,
+            sources: NonZeroU32::new((shared >> 32) as u32),
+            basis: NonZeroU32::new((edits >> 32) as u32),
         });
 
         Self {

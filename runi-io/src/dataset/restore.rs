@@ -1,8 +1,8 @@
 //! What a restore must not undo silently: erasures, masks and corrections.
 
 use super::{
-    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, InputFingerprint, Resolution,
-    RowIntegrity, StateConflict, StoredDataset, ValueRanges, WriterState,
+    DatasetLayout, DatasetSpec, DatasetState, Fingerprint, Resolution, RowIntegrity, StateConflict,
+    StoredDataset, ValueRanges, WriterState,
 };
 use runi_model::interval::Period;
 use runi_model::zone::Zone;
@@ -103,7 +103,7 @@ impl DatasetState {
                 if let Some(load) = writer.intervals.get_mut(interval)
                     && load.is_superseded_by(reload)
                 {
-                    load.input_versions = Some(InputFingerprint::UNDONE_RELOAD);
+                    load.mark_superseded();
                 }
             }
         }

@@ -423,6 +423,8 @@ mod encoding {
                 loads: Fingerprint::of(["versions"]),
                 edits: u32::MAX,
                 shared: 7,
+                sources: std::num::NonZeroU32::new(rows as u32).filter(|_| rows != 3),
+                basis: std::num::NonZeroU32::new(rows as u32).filter(|_| rows != 4),
             }),
             output: Fingerprint::of(["output"]),
             unordered_rows: None,
@@ -1205,6 +1207,41 @@ mod guard {
         assert_eq!(check(&spec, &other), Err(StateConflict::IntervalsOverlap));
         assert_eq!(check(&unrestricted(spec), &other), Ok(()));
         assert_eq!(check(&during("2026-01-01", merge(&["id"])), &other), Ok(()));
+    }
+
+    #[test]
+    fn another_key_or_time_column_is_not_a_correction() {
+        let read = |inputs: &str, basis: u32| BatchIdentity {
+            input_versions: Some(InputFingerprint {
+                basis: std::num::NonZeroU32::new(basis),
+                ..Fingerprint::of([inputs]).into()
+            }),
+            ..batch(inputs)
+        };
+        let mut table = Table::default();
+        table.load(&day(1), &read("all", 1));
+
+        let emptied = TargetChanges {
+            rows: RowChanges {
+                deleted: 2,
+                ..RowChanges::default()
+            },
+            ..TargetChanges::default()
+        };
+        let reload = |basis: u32| -> Result<(), StateConflict> {
+            let plan = table.plan(&day(1), &read("purged", basis), 0)?.unwrap();
+            plan.update.apply(table.0.state.as_ref(), &emptied)?;
+            Ok(())
+        };
+        assert_eq!(reload(1), Ok(()));
+        assert_eq!(
+            reload(2),
+            Err(StateConflict::WouldEmptyInterval { rows: 2 })
+        );
+
+        let adopting = resolving(Resolution::Adopt, day(1));
+        let action = table.load_rows(&adopting, &read("purged", 2), 0);
+        assert_eq!(action, Ok(Some(LoadAction::RecordOnly)));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::sinks::{CheckedSink, check_sinks};
 use crate::ast::{FeatureFile, ScenarioDef, SinkRoute, SinkTag};
 use crate::workspace::Environment;
 use runi_model::interval::IntervalUnit;
+use runi_model::location_pattern::LocationPattern;
 use runi_model::name::slug;
 use runi_model::sql::SqlEngine;
 use runi_model::zone::Zone;
@@ -22,13 +23,13 @@ use std::sync::Arc;
 pub enum DatasetKey {
     /// `sink`, or `scenario-slug.sink`.
     Name(String),
-    /// The path or address, with `*` in place of the bounds of an interval.
+    /// The [`LocationPattern::key`] of a path or address, with `*` in place of the bounds of an interval.
     Path(String),
 }
 
 impl DatasetKey {
     pub(super) fn of_path(path: &str) -> Self {
-        Self::Path(any_interval_glob(path))
+        Self::Path(LocationPattern::new(&any_interval_glob(path)).key())
     }
 }
 

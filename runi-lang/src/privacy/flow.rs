@@ -2,8 +2,9 @@
 
 use crate::workspace::Workspace;
 use runi_model::contract::{Classification, Contract, Field, Mask, PrivacyRelease};
-use runi_model::glob::{matcher, parents, trim_path};
+use runi_model::glob::{matcher, parents};
 use runi_model::ir::{ColumnLineage, Pipeline, RowRoute, SinkNode};
+use runi_model::location_pattern::LocationPattern;
 use runi_model::sql::Influence;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,7 +198,13 @@ fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&str, &str, &Contract)>
 
 /// Whether a source with this path or glob reads an output.
 fn reads(source: &str, written: &str) -> bool {
-    let (source, written) = (trim_path(source), trim_path(written));
+    let [source, written] = [source, written].map(LocationPattern::new);
+    if !source.may_share_account(&written) {
+        return false;
+    }
+
+    let (source, written) = (source.canonical(), written.canonical());
+    let (source, written) = (source.as_str(), written.as_str());
     source == written
         || parents(source).any(|parent| parent == written)
         || matcher(source).is_some_and(|glob| glob.is_match(written))

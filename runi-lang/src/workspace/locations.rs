@@ -7,9 +7,10 @@ use crate::check::{
     derived_from_masks,
 };
 use runi_model::contract::Contract;
-use runi_model::glob::{matcher, trim_path};
+use runi_model::glob::matcher;
 use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{DataLocation, UpstreamSink};
+use runi_model::location_pattern::LocationPattern;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -104,18 +105,24 @@ pub(super) fn find_writers(
     let per_interval: Vec<_> = sinks
         .iter()
         .filter(|(_, sink)| sink.template.is_some())
-        .filter_map(|writer| Some((matcher(trim_path(&writer.1.path))?, writer)))
+        .filter_map(|writer| {
+            let written = LocationPattern::new(&writer.1.path);
+            Some((matcher(&written.canonical())?, written, writer))
+        })
         .collect();
 
     let mut found = Vec::with_capacity(locations.len());
     for (index, location) in locations.iter().enumerate() {
-        let own = trim_path(&location.path);
+        let own = LocationPattern::new(&location.path);
+        let path = own.canonical();
         let upstream = graph.upstream(sinks.len() + index).iter();
-        let matching = per_interval.iter().filter(|(glob, _)| glob.is_match(own));
+        let matching = per_interval
+            .iter()
+            .filter(|(glob, written, _)| glob.is_match(&path) && written.may_share_account(&own));
 
         let mut included: BTreeSet<UpstreamSink> = upstream
             .filter_map(|writer| sinks.get(*writer))
-            .chain(matching.map(|(_, writer)| *writer))
+            .chain(matching.map(|(_, _, writer)| *writer))
             .map(|(scenario, sink)| sink.as_upstream(scenario))
             .collect();
         let datasets: BTreeSet<String> = included.iter().map(|sink| sink.path.clone()).collect();

@@ -16,9 +16,9 @@ use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::glob::trim_path;
 use runi_model::graph::{Direction, ScenarioGraph};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, StorageFormat};
+use runi_model::location_pattern::is_same_location;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -263,7 +263,7 @@ fn add_writers(
         };
 
         for path in writers.datasets {
-            if trim_path(&path) != trim_path(&location.path) {
+            if !is_same_location(&path, &location.path) {
                 pipeline.upstream_paths.push((node, path));
             }
         }

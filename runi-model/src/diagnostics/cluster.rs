@@ -8,6 +8,8 @@ codes! {
     READ_ONLY = "E1301", "cluster-read-only", Error;
     /// A node's files, a backup or a message come from a newer Runi version.
     NEWER_FORMAT = "E1302", "newer-cluster-format", Error;
+    /// The cluster would resolve relative paths in the directory of another workspace.
+    FOREIGN_DIRECTORY = "E1303", "foreign-data-directory", Error;
     BAD_CRON = "E1310", "bad-cron", Error;
     /// A cron pattern that never matches, such as February 30.
     NEVER_DUE = "E1311", "never-due", Error;

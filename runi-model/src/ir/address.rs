@@ -1,4 +1,5 @@
-//! Recognizes the spellings of one address, so that privacy labels apply through all of them.
+//! Recognizes the spellings of one address. Privacy labels apply through all of them, and a
+//! [`LocationPattern`] identifies a dataset by them.
 
 use super::adbc::{AdbcUrl, native_address};
 use super::{DatabaseSystem, POSTGRES, scheme};
@@ -49,6 +50,18 @@ pub fn canonical_address(address: &str) -> Option<String> {
     let path = LocationPattern::new(&format!("/{path}")).to_string();
     let path = path.trim_end_matches('/');
     Some(format!("{scheme}://{}{path}", authority.to_lowercase()))
+}
+
+/// The Azure storage account that an address names, which its canonical form lacks.
+pub(crate) fn storage_account(address: &str) -> Option<String> {
+    let scheme = scheme(address)?.to_ascii_lowercase();
+    if !matches!(scheme.as_str(), "az" | "abfs" | "abfss") {
+        return None;
+    }
+
+    let (_, rest) = address.split_once("://")?;
+    let (_, host) = rest.split('/').next()?.split_once('@')?;
+    host.split('.').next().map(str::to_lowercase)
 }
 
 /// The host and the port, without the user and a default port.

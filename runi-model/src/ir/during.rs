@@ -1,8 +1,9 @@
 //! Specializes a pipeline for one data interval.
 
 use super::{DataLocation, NodeId, NodeKind, Pipeline, StorageFormat, UpstreamSink};
-use crate::glob::{literal_prefix, trim_path};
+use crate::glob::literal_prefix;
 use crate::interval::Interval;
+use crate::location_pattern::LocationPattern;
 use crate::sql::SqlBindings;
 use crate::zone::Zone;
 
@@ -71,8 +72,8 @@ impl Pipeline {
 
         // A test or a replay may have pointed the source at other rows.
         let prefix = |path: &str| {
-            let literal = literal_prefix(trim_path(path));
-            literal.trim_end_matches('$').to_owned()
+            let path = LocationPattern::new(path).canonical();
+            literal_prefix(&path).trim_end_matches('$').to_owned()
         };
         let is_related = |path: &str| {
             let (dataset, read) = (prefix(path), prefix(own));

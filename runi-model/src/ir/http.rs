@@ -43,6 +43,39 @@ pub struct HttpRequest {
     /// Names and values. A value can end with a secret reference, as in `Bearer secret://crm/token`.
     pub headers: Vec<(String, String)>,
     pub pagination: Pagination,
+    /// `more=`: the flag that says whether another page follows.
+    #[serde(skip_serializing_if = "PageHint::is_detect")]
+    pub more: PageHint<MoreFlag>,
+    /// `total=`: the header, or the keys in the JSON body, with the number of all records.
+    #[serde(skip_serializing_if = "PageHint::is_detect")]
+    pub total: PageHint<Vec<String>>,
+}
+
+/// Where a response says something about the other pages.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PageHint<T> {
+    /// In any header or field with a customary name.
+    #[default]
+    Detect,
+    /// Nowhere, whatever the names suggest.
+    Ignore,
+    Named(T),
+}
+
+impl<T> PageHint<T> {
+    #[must_use]
+    pub fn is_detect(&self) -> bool {
+        matches!(self, Self::Detect)
+    }
+}
+
+/// A boolean in the JSON body that is true if another page follows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoreFlag {
+    pub keys: Vec<String>,
+    /// Whether it is true on the last page instead.
+    pub is_negated: bool,
 }
 
 /// How a response leads to the next page.

@@ -29,6 +29,7 @@ mod write_mode;
 
 pub use adbc::AdbcUrl;
 pub use address::canonical_address;
+pub(crate) use address::storage_account;
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use cdc::{COMMIT_TIME_FIELD, DELETED_FIELD};
 pub use column_match::SourceColumnMatch;
@@ -36,7 +37,7 @@ pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
 pub use during::is_interval_template;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
-pub use http::{HttpRequest, Pagination, is_credential};
+pub use http::{HttpRequest, MoreFlag, PageHint, Pagination, is_credential};
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
     Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,

@@ -2,7 +2,7 @@
 
 use crate::table::texts;
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
-use arrow::compute::{CastOptions, cast_with_options};
+use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Float64Type, TimeUnit};
 use arrow::error::ArrowError;
 use runi_io::types::to_arrow;
@@ -18,8 +18,11 @@ const SINGLE_TOLERANCE: f64 = 1e-6;
 pub(super) struct SharedColumn {
     pub(super) name: String,
     pub(super) ty: ArrowType,
-    /// The relative difference up to which values are equal. `None` unless they are floats.
+    /// The relative difference up to which values are equal. `None` unless both are floats.
     pub(super) tolerance: Option<f64>,
+    /// Whether a float is compared with an integer or a decimal. No numeric type holds all values of
+    /// both, so they are compared as their [`digits`].
+    is_mixed: bool,
 }
 
 impl SharedColumn {
@@ -28,15 +31,18 @@ impl SharedColumn {
         let either = |ty: DataType| *before == ty || *after == ty;
         let both = |is_kind: fn(&DataType) -> bool| is_kind(before) && is_kind(after);
 
-        let tolerance = match both(DataType::is_numeric) {
+        let tolerance = match both(is_float) {
             true if either(DataType::Float32) => Some(SINGLE_TOLERANCE),
-            true if either(DataType::Float64) => Some(DOUBLE_TOLERANCE),
-            _ => None,
+            true => Some(DOUBLE_TOLERANCE),
+            false => None,
         };
+        let is_mixed = both(DataType::is_numeric) && is_float(before) != is_float(after);
 
         let own = to_arrow(before);
         let ty = if tolerance.is_some() {
             ArrowType::Float64
+        } else if is_mixed {
+            ArrowType::Utf8
         } else if before == after && !own.is_nested() && *before != DataType::Json {
             own
         } else if both(DataType::is_numeric) {
@@ -62,11 +68,15 @@ impl SharedColumn {
             name: name.to_owned(),
             ty,
             tolerance: tolerance.map(|tolerance| if is_exact { 0.0 } else { tolerance }),
+            is_mixed,
         }
     }
 
     /// Converts its values in either table.
     pub(super) fn values(&self, values: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+        if self.is_mixed {
+            return Ok(Arc::new(digits(values)?));
+        }
         if *values.data_type() == self.ty {
             return Ok(Arc::clone(values));
         }
@@ -99,6 +109,41 @@ impl SharedColumn {
             (Some(a), Some(b)) => a.is_nan() && b.is_nan() || a.total_cmp(&b).is_eq(),
             (a, b) => a.is_none() && b.is_none(),
         }
+    }
+}
+
+fn is_float(ty: &DataType) -> bool {
+    matches!(ty, DataType::Float32 | DataType::Float64)
+}
+
+/// Each number in decimal notation, without trailing zeros. A float with a fraction has the fewest
+/// digits that identify it, so that it equals the decimal 0.1 although it has no such value.
+fn digits(values: &ArrayRef) -> Result<StringArray, ArrowError> {
+    if values.data_type().is_floating() {
+        let floats = cast(values, &ArrowType::Float64)?;
+        let floats = floats.as_primitive::<Float64Type>().iter();
+        return Ok(floats.map(|value| value.map(float_digits)).collect());
+    }
+
+    let numbers = cast(values, &ArrowType::Utf8)?;
+    let numbers = numbers.as_string::<i32>().iter();
+    Ok(numbers.map(|number| number.map(trim_fraction)).collect())
+}
+
+fn float_digits(value: f64) -> String {
+    if value.fract() == 0.0 {
+        // The shortest form would pad large numbers with zeros. The addition turns -0 into 0.
+        format!("{:.0}", value + 0.0)
+    } else {
+        value.to_string()
+    }
+}
+
+fn trim_fraction(number: &str) -> &str {
+    if number.contains('.') {
+        number.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        number
     }
 }
 

@@ -107,7 +107,7 @@ impl TableComparison {
 /// Compares two tables in the columns that they share. A table that is `None` has no rows.
 ///
 /// Numbers and times are compared by value, whatever their types. Unless the comparison is exact,
-/// floats have a relative tolerance of 1e-9, or 1e-6 for a `float32`.
+/// two floats have a relative tolerance of 1e-9, or 1e-6 for a `float32`.
 ///
 /// # Errors
 /// If a table cannot be read, has a value that does not fit its schema, or the comparison is
@@ -414,6 +414,34 @@ mod tests {
             let diff = compare(rows, FLOATS, &[], memory);
             assert_eq!((counts(&diff), diff.key.len()), ([1, 3, 0], 0));
             assert_eq!(diff.approximate_rows, 1);
+        }
+    }
+
+    #[test]
+    fn a_float_equals_an_integer_or_a_decimal_only_if_it_keeps_all_digits() {
+        let integer = DataType::Int64;
+        let decimal = DataType::Decimal {
+            precision: 30,
+            scale: 3,
+        };
+
+        for (ty, exact, float, changed) in [
+            (&integer, "9007199254740993", "9007199254740992", 1),
+            (&integer, "9223372036854775807", "9223372036854775808", 1),
+            (&integer, "1152921504606846976", "1152921504606846976", 0),
+            (&integer, "0", "-0.0", 0),
+            (&integer, "0", "NaN", 1),
+            (&integer, "", "", 0),
+            (&decimal, "100.000", "100", 0),
+            (&decimal, "-0.250", "-0.25", 0),
+            (&decimal, "0.100", "0.1", 0),
+            (&decimal, "1000000000000000.001", "1000000000000000.001", 1),
+        ] {
+            let rows = [format!("1,a,{exact}\n"), format!("1,a,{float}\n")];
+            let types = [ty.clone(), DataType::Float64];
+            let diff = compare([&rows[0], &rows[1]], types, &["id"], 1 << 20);
+            assert_eq!(counts(&diff), [0, 0, changed], "{exact} {float}");
+            assert_eq!(diff.approximate_rows, 0);
         }
     }
 

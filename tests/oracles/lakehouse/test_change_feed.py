@@ -1,5 +1,6 @@
 """`since=last` replicates the updates and deletes that delta-rs makes in a table."""
 
+import json
 import random
 import shutil
 
@@ -186,6 +187,7 @@ def test_rows_without_a_checkpoint_are_only_kept_on_request(runi, tmp_path):
     replica.put(range(3), configuration=FEED)
     write_deltalake(tmp_path / "copy", rows([9], "old"))
     replica.assert_fails("skips its deletes")
+    replica.assert_fails("To keep them, run `runi run copy --accept-gaps` once")
 
     replica.run("run", "copy", "--accept-gaps")
 
@@ -255,8 +257,18 @@ def test_a_deleted_row_frees_its_unique_value(runi, tmp_path):
     replica.assert_catches_up()
 
 
-def test_an_invalid_delete_does_not_bypass_the_condition(runi, tmp_path):
-    replica = Replica(runi, tmp_path, sink='mode=merge, delete="gone and part = 0"')
+@pytest.mark.parametrize(
+    ("step", "delete"),
+    [
+        ("", "gone and part = 0"),
+        ("  @do select id, part, upper(v) as v, gone from rows\n", "gone"),
+    ],
+    ids=["condition", "step"],
+)
+def test_an_invalid_delete_bypasses_nothing(runi, tmp_path, step, delete):
+    replica = Replica(runi, tmp_path, sink=f'mode=merge, delete="{delete}"')
+    feature = replica.read("features/f.dsl")
+    replica.write("features/f.dsl", feature.replace("  @sink", f"{step}  @sink"))
     contracts = replica.read("contracts/all.contract")
     strict = contracts.replace("v string", "v string @required", 1)
     replica.write("contracts/all.contract", strict)
@@ -299,6 +311,147 @@ def test_a_delete_closes_the_current_version(runi, tmp_path):
     kept, closed = replica.rows("copy")
     assert kept["valid_to"] is None
     assert closed["valid_to"] > closed["valid_from"]
+
+
+def test_a_delete_ends_the_same_versions_as_an_update(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    times = "; valid_from date @required; valid_to date"
+    version = contract("Version", FIELDS + times, "@key(id, valid_from)")
+    replica.write("contracts/version.contract", version)
+    body = (
+        "  @do select *, current_date as valid_from from rows\n"
+        '  @sink(type=delta, path="copy", contract=Version, mode=history, delete="gone")\n'
+    )
+    source = 'type=delta, path="t", contract=Change, since=last, deleted=gone'
+    replica.write("features/f.dsl", "Feature: F\n" + scenario("Copy", source, body))
+    replica.put(range(4), configuration=FEED)
+    replica.run("run")
+
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 0")
+    replica.table().delete("id = 1")
+    replica.run("run")
+
+    def periods(id, v):
+        versions = [it for it in replica.rows("copy") if (it["id"], it["v"]) == (id, v)]
+        return [(it["valid_from"], it["valid_to"]) for it in versions]
+
+    # Both are empty, unless midnight has passed between the runs.
+    assert periods(1, "new") == periods(0, "new")
+    assert all(start < end for start, end in periods(1, "new"))
+    assert [end for _, end in periods(0, "edited")] == [None]
+
+
+def test_the_order_of_a_feed_is_not_inferred(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    contracts = replica.read("contracts/all.contract")
+    ordered = "@key(id, duplicates=keep_last, order=part)"
+
+    replica.write("contracts/all.contract", contracts.replace("@key(id)", ordered, 1))
+    assert "E0436" in replica.run("check", exit=1)
+
+    replica.write("contracts/all.contract", contracts.replace("@key(id)", ordered))
+    replica.run("check")
+
+
+def test_deletes_from_replaced_columns_fail(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+
+    # As in Spark's `REPLACE TABLE`, each column gets a new physical name.
+    log = tmp_path / "t/_delta_log"
+    entry = (log / f"{0:020}.json").read_text()
+    actions = [json.loads(line) for line in entry.splitlines()]
+    [metadata] = [action["metaData"] for action in actions if "metaData" in action]
+    schema = json.loads(metadata["schemaString"])
+    for id, field in enumerate(schema["fields"], start=1):
+        field["metadata"] = {
+            "delta.columnMapping.id": id,
+            "delta.columnMapping.physicalName": f"col-{id}",
+        }
+    metadata["schemaString"] = json.dumps(schema)
+    metadata["configuration"]["delta.columnMapping.mode"] = "name"
+    metadata["configuration"]["delta.columnMapping.maxColumnId"] = "3"
+
+    protocol = {"minReaderVersion": 2, "minWriterVersion": 5}
+    replace = [{"protocol": protocol}, {"metaData": metadata}]
+    for file in (action["add"] for action in actions if "add" in action):
+        removed = {"path": file["path"], "size": file["size"], "dataChange": True}
+        replace.append({"remove": removed})
+    (log / f"{1:020}.json").write_text("\n".join(map(json.dumps, replace)))
+
+    replica.assert_fails("another column mapping")
+
+
+def test_a_column_that_is_dropped_and_added_again_fails(runi, tmp_path):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put(range(3))
+    replica.run("run")
+
+    log = tmp_path / "t/_delta_log"
+    entry = (log / f"{0:020}.json").read_text()
+    actions = [json.loads(line) for line in entry.splitlines()]
+    [metadata] = [action["metaData"] for action in actions if "metaData" in action]
+    schema = json.loads(metadata["schemaString"])
+
+    def map_columns(version, columns):
+        for field, (id, name) in zip(schema["fields"], columns.items(), strict=True):
+            field["metadata"] = {
+                "delta.columnMapping.id": id,
+                "delta.columnMapping.physicalName": name,
+            }
+        metadata["schemaString"] = json.dumps(schema)
+        metadata["configuration"] = {
+            "delta.columnMapping.mode": "name",
+            "delta.columnMapping.maxColumnId": str(max(columns)),
+        }
+        protocol = {"minReaderVersion": 2, "minWriterVersion": 5}
+        commit = [{"protocol": protocol}, {"metaData": metadata}]
+        (log / f"{version:020}.json").write_text("\n".join(map(json.dumps, commit)))
+
+    # Enabling column mapping changes no value.
+    map_columns(1, {1: "id", 2: "part", 3: "v"})
+    replica.run("run")
+
+    map_columns(2, {1: "id", 2: "part", 4: "col-4"})
+    replica.assert_fails("has replaced a column")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    assert [row["v"] for row in replica.rows("copy")] == [None] * 3
+
+
+def test_a_sink_that_is_ahead_gets_no_labeled_values(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.add_sink()
+    copy = replica.read("features/f.dsl")
+    labeled = f"{FIELDS} @pii(email) @access(hr)"
+
+    def load(id, fields, step):
+        contracts = contract("Input", labeled, "@key(id)")
+        contracts += contract("Stored", fields, "@key(id)")
+        replica.write("contracts/load.contract", contracts)
+        lines = f"id,part,v\n0,0,ann@example.com\n{id},0,bob@example.com\n"
+        replica.write("in.csv", lines)
+
+        sink = '  @sink(type=delta, path="t", contract=Stored)\n'
+        source = 'type=csv, path="in.csv", contract=Input'
+        feature = "Feature: F\n" + scenario("Load", source, step + sink)
+        replica.write("features/f.dsl", feature)
+        replica.run("run")
+        replica.write("features/f.dsl", copy)
+
+    redact = "  @do select id, part, 'none' as v from rows\n"
+    load(1, FIELDS, redact)
+    replica.table().alter.set_table_properties(FEED)
+    replica.run("run")
+    load(2, FIELDS, redact)
+    replica.run("run")
+    replica.run("table", "restore", "other", "--to", "0", "--yes")
+
+    load(3, labeled, "")
+    load(4, FIELDS, redact)
+
+    replica.assert_fails("privacy labels")
 
 
 @pytest.mark.parametrize("reader", ["since=last, deleted=gone", "version=0"])

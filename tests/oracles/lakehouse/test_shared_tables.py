@@ -234,32 +234,65 @@ def test_not_null_and_comments_are_kept(table, mode):
     assert "does not write it" in table.rejects([{"id": 3}], f"mode={mode}")
 
 
-@pytest.mark.parametrize("mode", ["merge", "replace, by=id"])
-def test_an_update_does_not_null_undeclared_columns(table, mode):
+@pytest.mark.parametrize(
+    ("options", "created"),
+    [
+        ("mode=merge", {}),
+        ("mode=replace, by=id", {}),
+        ("mode=merge, deletion_vectors=true", {}),
+        ("mode=merge, partition=v", {"partition_by": "v"}),
+        ("mode=merge", {"configuration": MAPPED}),
+    ],
+)
+def test_an_update_keeps_undeclared_columns(table, options, created):
+    theirs = [
+        row | {"note": f"note {row['id']}", "items": [{"n": row["id"]}]}
+        for row in rows(*"aaaaaaaa")
+    ]
+    table.create(theirs, **created)
+    inserted = {"id": 9, "v": "a", "note": None, "items": None}
+
+    for v in ("b", "c"):
+        table.load(rows(v, "a", start=8), options)
+        assert table.rows() == [*theirs[:7], theirs[7] | {"v": v}, inserted]
+
+
+def test_a_replace_without_a_unique_key_does_not_null_undeclared_columns(table):
     theirs = [{"id": 1, "v": "a", "note": "x"}]
     table.create(theirs)
 
-    assert "does not write `note`" in table.rejects(rows("b"), f"mode={mode}")
+    assert "does not write `note`" in table.rejects(rows("a"), "mode=replace, by=v")
     assert "`note`" in table.run("run", "s", "--adopt", exit=1)
 
     assert table.rows() == theirs
 
 
-def test_an_update_does_not_null_a_column_that_was_added_to_a_managed_table(table):
+def test_an_update_does_not_choose_between_the_values_of_duplicates(table):
+    table.create([{"id": 1, "v": "a", "note": note} for note in "xy"])
+
+    assert "which values of `note`" in table.rejects(rows("b"), "mode=merge")
+
+
+def test_an_update_keeps_a_column_that_was_added_to_a_managed_table(table):
     table.load(rows("a"), "mode=merge")
     theirs = pyarrow.Table.from_pylist([{"id": 2, "v": "b", "note": "x"}])
     write_deltalake(table.path, theirs, mode="append", schema_mode="merge")
 
-    assert "does not write `note`" in table.rejects(rows("c", start=2), "mode=merge")
+    # The column is still the other tool's after a load.
+    for v in ("c", "d"):
+        table.load(rows(v, start=2), "mode=merge")
+        assert table.rows()[1] == {"id": 2, "v": v, "note": "x"}
 
-    # The column is still the other tool's after a load that does not touch it.
-    table.write("in.jsonl", '{"id": 3, "v": "c"}\n')
-    source = 'type=json, path="in.jsonl", contract=Row'
-    table.scenario(source, 'type=delta, path="t", contract=Row, mode=append')
-    table.run("run", "s", "--adopt")
-    table.write("in.jsonl", '{"id": 2, "v": "c"}\n')
-    table.scenario(source, 'type=delta, path="t", contract=Row, mode=merge')
-    assert "`note`" in table.run("run", "s", "--adopt", exit=1)
+
+def test_a_column_that_runi_has_added_can_be_removed_again(table):
+    table.create([{"id": 1, "v": "a", "note": "x"}])
+    table.write("contracts/row.contract", ROW + "  w  string\n")
+    table.load([{"id": 1, "v": "b", "w": "b"}], "mode=merge")
+
+    table.write("contracts/row.contract", ROW)
+    table.load(rows("c"), "mode=merge")
+
+    assert table.rows() == [{"id": 1, "v": "c", "note": "x", "w": None}]
 
 
 def test_a_column_and_a_nested_field_can_be_removed_from_a_managed_table(table):
@@ -319,6 +352,19 @@ def test_the_first_overwrite_must_be_confirmed(table):
     assert table.rows() == rows("b")
     table.load(rows("c"), "mode=overwrite")
     assert table.rows() == rows("c")
+
+
+@pytest.mark.parametrize("modes", [["append"], ["merge"], ["overwrite", "merge"]])
+def test_an_overwrite_after_another_mode_must_be_confirmed(table, modes):
+    table.create(rows("a"))
+    for id, mode in enumerate(modes, 2):
+        table.load(rows("b", start=id), f"mode={mode}")
+
+    assert "E0841" in table.rejects(rows("c"), "mode=overwrite")
+
+    table.run("run", "s", "--full-refresh", "--yes")
+    table.load(rows("d"), "mode=overwrite")
+    assert table.rows() == rows("d")
 
 
 def test_a_later_overwrite_does_not_drop_undeclared_columns(table):

@@ -107,7 +107,8 @@ def by_url(query):
 
 def by_cursor(query):
     records, next = page(query.get("after", "a+/=0")[4:])
-    return {"data": records, "next_cursor": f"a+/={next}", "has_more": bool(next)}
+    cursor = f"a+/={next or len(RECORDS)}"
+    return {"data": records, "next_cursor": cursor, "has_more": bool(next)}
 
 
 def by_number(query):
@@ -444,18 +445,131 @@ def test_an_announced_total_must_be_reached(api, client, headers, fields, end):
     [
         ({"total": 9}, {"total": 7}),
         ({"count": 3}, {"count": 4}),
-        ({"total": 250}, {"total": 900}),
         ({"total": 900, "total_count": 7}, {"total": 900, "total_count": 7}),
-        ({"total": 900}, {"total": 900, "has_more": False}),
+        ({"total": 7, "count": 100}, {"total": 7, "count": 100}),
         ({"summary": {"total": 900}}, {"summary": {"total": 900}}),
         ({"errors": []}, {"errors": None}),
     ],
-    ids=["shrunk", "page count", "page sum", "sum", "flag", "unrelated", "no errors"],
+    ids=["shrunk", "page count", "sum", "page size", "unrelated", "no errors"],
 )
 def test_a_complete_download_is_accepted(api, client, first, last):
     pages = [first | {"data": RECORDS[:3]}, last | {"data": RECORDS[3:]}]
     serve(api, client, ", page=page", pages)
 
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize(
+    ("first", "last"),
+    [
+        ({"total": 900}, {"total": 900}),
+        ({"total": 250}, {"total": 900}),
+        ({"total": 900}, {"total": 900, "has_more": False}),
+    ],
+    ids=["sum", "page sum", "flag"],
+)
+@pytest.mark.parametrize("total", ["none", "hits"])
+def test_a_doubtful_total_fails_until_it_is_corrected(api, client, first, last, total):
+    pages = [first | {"data": RECORDS[:3], "hits": 7}, last | {"data": RECORDS[3:]}]
+
+    serve(api, client, ", page=page", pages)
+    client.fails("E2106", "`total=none`")
+
+    serve(api, client, f", page=page, total={total}", pages)
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("total=hits", "`hits` announced"),
+        ('total="X-Hits"', "`X-Hits` announced"),
+        ("more=goes_on", "`goes_on` announced"),
+        ("total=hist", "no integer at `hist`"),
+        ("more=goes", "no boolean at `goes`"),
+    ],
+)
+def test_a_named_field_is_checked(api, client, arguments, message):
+    body = {"data": RECORDS, "hits": "8", "goes_on": True}
+    serve(api, client, f", page=page, {arguments}", [(200, {"X-Hits": 8}, body)])
+
+    client.fails("E2106", message)
+
+
+@pytest.mark.parametrize(
+    ("type", "body"),
+    [
+        ("csv", "id\n" + "".join(f"{it['id']}\n" for it in RECORDS)),
+        ("json", "\n".join(map(json.dumps, RECORDS))),
+    ],
+    ids=["csv", "json lines"],
+)
+def test_a_total_in_a_header_is_checked_in_any_format(api, client, type, body):
+    client.define(api.url, ", next=link", type)
+
+    api.respond = lambda query: (200, {"X-Total-Count": 8}, body)
+    client.fails("E2106", "X-Total-Count")
+
+    api.respond = lambda query: (200, {"X-Total-Count": 7}, body)
+    assert client.records() == RECORDS
+
+
+def marked_last(records, next):
+    return {"data": records, "next": next, "has_more": False}
+
+
+CURSOR = ", next=next, cursor=page"
+
+
+def test_a_detected_flag_skips_no_page(api, client):
+    pages = [marked_last(RECORDS[:3], 2), marked_last([], 3)]
+
+    serve(api, client, "", pages)
+    client.fails("E2106", "has another page")
+
+    serve(api, client, CURSOR, [*pages, marked_last(RECORDS[3:], 4)])
+    client.fails("E2106", "announced")
+
+    serve(api, client, CURSOR, [*pages, marked_last(RECORDS[3:], None)])
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        [NOT_FOUND],
+        [(400, {}, "")],
+        [""],
+        [marked_last(RECORDS, 2)],
+        [marked_last([], 2)],
+        [marked_last([], next) for next in range(3, 13)] + [(401, {}, "")],
+    ],
+    ids=["404", "400", "empty body", "repeated", "same cursor", "new cursors"],
+)
+def test_a_cursor_on_the_last_page_may_lead_nowhere(api, client, rest):
+    serve(api, client, CURSOR, [marked_last(RECORDS, 2), *rest])
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("flag", ["has_more", '"not end_of_stream"'])
+def test_only_a_named_flag_saves_the_next_request(api, client, flag):
+    pages = [marked_last(RECORDS, 2) | {"end_of_stream": True}, (401, {}, "")]
+
+    serve(api, client, CURSOR, pages)
+    client.fails("401")
+
+    serve(api, client, f"{CURSOR}, more={flag}", pages)
+    assert client.records() == RECORDS
+
+
+def test_a_link_that_never_ends_can_be_ignored(api, client):
+    api.respond = lambda query: by_offset(query) | {"_links": {"next": "/items?skip=9"}}
+
+    client.define(f"{api.url}?skip=0", PAGINATIONS[by_offset])
+    client.fails("E2106", "`more=none`")
+
+    client.define(f"{api.url}?skip=0", f"{PAGINATIONS[by_offset]}, more=none")
     assert client.records() == RECORDS
 
 

@@ -12,13 +12,18 @@ use runi_catalog::local::LocalSite;
 use runi_catalog::pages::{Hosting, PageContext, PageName};
 use runi_catalog::web::html;
 use runi_lang::workspace::MissingRequirements;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Without a new run, the files and the datasets are inspected again after this time.
+/// Without a new run, the files and the datasets are inspected again after this time, in the
+/// background.
 const MAX_AGE: Duration = Duration::from_secs(10);
 /// Inspections take at most this fraction of the time, however often runs end.
 const MAX_DUTY_CYCLE: u32 = 4;
+
+/// The result of an inspection, when it has ended, and how long it took.
+type Inspection = (Result<InspectedWorkspace, String>, (Instant, Duration));
 
 pub(super) struct LocalDashboard<'a> {
     global: &'a GlobalArgs,
@@ -28,6 +33,7 @@ pub(super) struct LocalDashboard<'a> {
     /// When the last inspection has ended, and how long it took.
     last_inspection: (Instant, Duration),
     has_new_runs: bool,
+    background: Option<JoinHandle<Inspection>>,
     /// Why the last inspection has failed.
     problem: Option<String>,
 }
@@ -49,6 +55,7 @@ impl<'a> LocalDashboard<'a> {
             root,
             last_inspection: (Instant::now(), start.elapsed()),
             has_new_runs: false,
+            background: None,
             problem: None,
         })
     }
@@ -57,7 +64,7 @@ impl<'a> LocalDashboard<'a> {
         // A run removes its file after it is logged, so in this order it is never absent from both.
         let active = active_runs(&self.root);
         if let Err(error) = self.update() {
-            self.problem = Some(format!("This page may be out of date: {}.", error.message));
+            self.problem = Some(format!("This page may be out of date: {error}."));
         }
 
         let context = PageContext {
@@ -83,37 +90,66 @@ impl<'a> LocalDashboard<'a> {
         }
     }
 
-    fn update(&mut self) -> Result<(), CommandError> {
-        self.has_new_runs |= self.log.update()?;
+    fn update(&mut self) -> Result<(), String> {
+        self.has_new_runs |= self.log.update().map_err(|error| error.message)?;
+
+        // A new run needs an inspection that starts after it, so the current one has to end first.
+        let must_wait = self.has_new_runs;
+        if let Some(thread) = self.background.take_if(|it| must_wait || it.is_finished()) {
+            let inspection = thread.join().map_err(|_| "an inspection has crashed")?;
+            if !must_wait {
+                return self.adopt(inspection);
+            }
+        }
+
         let (ended, took) = self.last_inspection;
-        let is_due = self.has_new_runs || ended.elapsed() > MAX_AGE;
-        if !is_due || ended.elapsed() < took * (MAX_DUTY_CYCLE - 1) {
+        if self.background.is_some() || ended.elapsed() < took * (MAX_DUTY_CYCLE - 1) {
             return Ok(());
         }
 
-        let start = Instant::now();
-        let inspected = self.inspect();
-        (self.last_inspection, self.has_new_runs) = ((Instant::now(), start.elapsed()), false);
-        (self.inspected, self.problem) = (inspected?, None);
+        // An earlier snapshot would lack the rows of the new runs, and call them missing.
+        if std::mem::take(&mut self.has_new_runs) {
+            return self.adopt(timed_inspection(self.global, &self.root));
+        }
+
+        if ended.elapsed() > MAX_AGE {
+            let (global, root) = (self.global.clone(), self.root.clone());
+            let thread = std::thread::Builder::new()
+                .stack_size(crate::STACK_SIZE)
+                .spawn(move || timed_inspection(&global, &root));
+            self.background = Some(thread.map_err(|error| error.to_string())?);
+        }
         Ok(())
     }
 
-    fn inspect(&self) -> Result<InspectedWorkspace, CommandError> {
-        let (workspace, report) = workspace::check(self.global)?;
-        let runnable = workspace.runnable(
-            &*workspace::engine(),
-            &report,
-            &[],
-            MissingRequirements::Allow,
-        )?;
-        if !runnable.is_ready() {
-            return Err(CommandError::usage(
-                "the workspace has errors, which `runi check` shows",
-            ));
-        }
-
-        let pipelines = &runnable.pipelines;
-        let options = workspace::run_options(self.global, &workspace, &self.root, pipelines);
-        InspectedWorkspace::read(&workspace, pipelines, &options)
+    fn adopt(&mut self, (inspected, timing): Inspection) -> Result<(), String> {
+        self.last_inspection = timing;
+        (self.inspected, self.problem) = (inspected?, None);
+        Ok(())
     }
+}
+
+fn timed_inspection(global: &GlobalArgs, root: &Path) -> Inspection {
+    let start = Instant::now();
+    let inspected = inspect(global, root).map_err(|error| error.message);
+    (inspected, (Instant::now(), start.elapsed()))
+}
+
+fn inspect(global: &GlobalArgs, root: &Path) -> Result<InspectedWorkspace, CommandError> {
+    let (workspace, report) = workspace::check(global)?;
+    let runnable = workspace.runnable(
+        &*workspace::engine(),
+        &report,
+        &[],
+        MissingRequirements::Allow,
+    )?;
+    if !runnable.is_ready() {
+        return Err(CommandError::usage(
+            "the workspace has errors, which `runi check` shows",
+        ));
+    }
+
+    let pipelines = &runnable.pipelines;
+    let options = workspace::run_options(global, &workspace, root, pipelines);
+    InspectedWorkspace::read(&workspace, pipelines, &options)
 }

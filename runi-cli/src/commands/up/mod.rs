@@ -53,6 +53,8 @@ pub(crate) struct UpArgs {
     #[command(flatten)]
     pub retention: RetentionArgs,
     #[command(flatten)]
+    pub inspections: InspectionArgs,
+    #[command(flatten)]
     pub autoscale: AutoscaleArgs,
 }
 
@@ -76,6 +78,17 @@ pub(crate) struct RetentionArgs {
         requires = "audit_archive"
     )]
     pub keep_audit_records: u64,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Inspections")]
+pub(crate) struct InspectionArgs {
+    /// Time between inspections of a scenario's outputs
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = seconds)]
+    pub inspect_every: u32,
+    /// Never inspect outputs between runs
+    #[arg(long, conflicts_with = "inspect_every")]
+    pub no_inspections: bool,
 }
 
 #[derive(Debug, Args)]

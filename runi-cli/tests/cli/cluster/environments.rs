@@ -67,12 +67,43 @@ fn a_plan_warns_about_surprising_locations() {
     assert!(messages.contains(shared), "{messages}");
 
     let load = copy("load", "http://localhost:1/rows.csv", "out/load.csv");
-    let other = Team::new("site", "web", &[load]);
-    let messages = plan(&other);
-    for part in ["against another workspace", "cannot reach `localhost:1`"] {
+    let other_copy = Team::new("ledger", "finance", &[load]);
+    let messages = plan(&other_copy);
+    for part in ["against another directory", "cannot reach `localhost:1`"] {
         assert!(messages.contains(part), "{messages}");
     }
     assert!(!messages.contains("both write"), "{messages}");
+}
+
+#[test]
+fn relative_paths_do_not_resolve_in_another_workspace() {
+    let team = ledger();
+    let cluster = Cluster::start(team.root());
+    // Only a connected agent offers its directory.
+    cluster.text(team.root(), &["apply", "--wait"]);
+
+    let site = Team::new("site", "web", &[copy("visits", "in/rows.csv", "a.csv")]);
+    for command in ["plan", "apply"] {
+        cluster.rejects(site.root(), &[command], "runi explain E1303");
+    }
+    assert!(!team.space.exists("a.csv"));
+
+    site.write(&[copy("visits", "s3://web/in.csv", "s3://web/a.csv")]);
+    cluster.text(site.root(), &["plan"]);
+}
+
+#[test]
+fn a_dataset_has_one_owner_in_all_spellings() {
+    let write = |workspace, herd, location| {
+        Team::new(workspace, herd, &[copy(herd, "s3://in/a.csv", location)])
+    };
+    let team = write("ledger", "finance", "s3://lake/a.csv");
+    let cluster = Cluster::start(team.root());
+    cluster.text(team.root(), &["cluster", "drain", "one"]);
+    cluster.text(team.root(), &["apply"]);
+
+    let site = write("site", "web", "s3a://lake/a.csv");
+    cluster.rejects(site.root(), &["plan"], "which belongs to the herd");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Missing intervals and their root cause in a cluster, live counters, and the dashboard's actions.
 
-use super::Cluster;
 use super::runs::endless;
 use super::tokens::two_herds;
 use super::usage::sum;
+use super::{Cluster, SERVER};
 use crate::health::{chain, day, eventually, write_day};
 use crate::support::Space;
 use serde_json::{Value, json};
@@ -130,6 +130,74 @@ fn a_failed_day_stays_visible_until_the_dashboard_backfills_it() {
             "{audit}"
         );
     }
+}
+
+#[test]
+fn an_inspection_notices_deleted_outputs_between_runs() {
+    let space = chain();
+    let root = space.root();
+    let mut cluster = Cluster::new();
+    cluster.add("one", root, &[SERVER, &["--inspect-every", "1s"]].concat());
+    cluster.text(root, &["apply", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "load+", "--wait"]);
+    let runs = || cluster.json(root, &["runs", "--cluster"]);
+    let runs_before = runs();
+
+    let published = statuses(&cluster, root)["out/daily"]["observed"].clone();
+    let intact = eventually("an inspection", || {
+        let status = statuses(&cluster, root)["out/daily"].clone();
+        (status["observed"] != published).then_some(status)
+    });
+    assert_eq!(intact["health"], "good", "{intact}");
+
+    std::fs::remove_file(root.join("out/report.csv")).unwrap();
+    eventually("the deleted file", || {
+        (statuses(&cluster, root)["out/report.csv"]["health"] == "missing").then_some(())
+    });
+
+    std::fs::remove_dir_all(root.join("out/daily")).unwrap();
+    let deleted = eventually("the deleted table", || {
+        let status = statuses(&cluster, root)["out/daily"].clone();
+        (status["health"] == "missing").then_some(status)
+    });
+    assert_eq!(
+        deleted["missingIntervals"],
+        json!([{"first": day(0), "last": day(0)}])
+    );
+    let listed = cluster.text(root, &["runs", "ps"]);
+    assert!(listed.contains(&format!("missing: {}", day(0))), "{listed}");
+    assert!(!root.join("out/daily").exists());
+    assert_eq!(runs(), runs_before);
+
+    cluster.text(root, &["runs", "trigger", "daily", "--adopt", "--wait"]);
+    assert_eq!(statuses(&cluster, root)["out/daily"]["health"], "good");
+}
+
+#[test]
+fn an_inspection_notices_a_modified_output_whose_input_has_changed_too() {
+    let space = Space::empty();
+    let root = space.root();
+    space.write("Runi.toml", "[workspace]\nname = \"copy\"\n");
+    space.write("contracts/row.contract", "Contract: Row\n  n  int64\n");
+    space.write(
+        "features/copy.dsl",
+        "Feature: Copy\n\nScenario: copy\n  @source(type=csv, path=\"data/rows.csv\", contract=Row) as rows\n  \
+         @sink(type=csv, path=\"out/rows.csv\")\n",
+    );
+    space.write("data/rows.csv", "n\n1\n");
+
+    let mut cluster = Cluster::new();
+    cluster.add("one", root, &[SERVER, &["--inspect-every", "1s"]].concat());
+    cluster.text(root, &["apply", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "copy", "--wait"]);
+
+    space.write("data/rows.csv", "n\n1\n2\n");
+    space.write("out/rows.csv", "n\n7\n8\n9\n");
+    let status = eventually("the modified file", || {
+        let status = statuses(&cluster, root)["out/rows.csv"].clone();
+        (status["health"] == "stale").then_some(status)
+    });
+    assert!(status.to_string().contains("was modified"), "{status}");
 }
 
 /// A corrected `day` makes its readers stale until they have run.

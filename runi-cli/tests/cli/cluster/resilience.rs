@@ -110,7 +110,12 @@ fn a_long_queue_does_not_delay_another_herd() {
         &[whole(copy("visits", "in/rows.csv", "web/a.csv"))],
     );
 
-    let cluster = Cluster::start(team.root());
+    let data = tempfile::tempdir().unwrap();
+    put(&data.path().join("in/rows.csv"), ROWS);
+    let mut cluster = Cluster::new();
+    let arguments = [SERVER, &["--data", data.path().to_str().unwrap()]].concat();
+    cluster.add("one", data.path(), &arguments);
+
     cluster.text(team.root(), &["cluster", "drain", "one"]);
     cluster.text(team.root(), &["apply"]);
     cluster.text(site.root(), &["apply"]);

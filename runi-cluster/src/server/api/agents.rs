@@ -3,6 +3,7 @@
 use super::caller;
 use crate::catalog::metadata;
 use crate::deploy::storage::release_pins;
+use crate::scheduling::inspections;
 use crate::scheduling::runs::{add_event, change, mark_lost, mark_not_started};
 use crate::scheduling::usage::end_attempt;
 use crate::server::cluster::Cluster;
@@ -187,6 +188,7 @@ impl api::agents_server::Agents for AgentsService {
         if !queue
             .iter()
             .any(|(run, _)| run.artifact == digest && agents_of(run).contains(&name))
+            && !self.0.agents.inspections.uses_artifact(&name, &digest)
         {
             return Err(Status::permission_denied(
                 "the agent has no run that uses this artifact",
@@ -333,6 +335,26 @@ impl api::agents_server::Agents for AgentsService {
         request: Request<api::ReportEndRequest>,
     ) -> Result<Response<api::Acknowledged>, Status> {
         let name = agent(&request)?;
+        let report = request.into_inner();
+
+        let id = report.attempt.as_ref().map(|attempt| &attempt.run);
+        let inspection = id.and_then(|id| inspections::take(&self.0.agents, &name, id));
+        let Some(inspection) = inspection else {
+            return self.end_run(name, report).await;
+        };
+
+        inspection.end(&self.0.barn, &report).await?;
+        Ok(Response::new(api::Acknowledged {}))
+    }
+}
+
+impl AgentsService {
+    /// Ends the attempt of a stored run.
+    async fn end_run(
+        &self,
+        name: String,
+        report: api::ReportEndRequest,
+    ) -> Result<Response<api::Acknowledged>, Status> {
         let api::ReportEndRequest {
             attempt,
             state,
@@ -345,7 +367,8 @@ impl api::agents_server::Agents for AgentsService {
             output,
             is_agent_fault,
             loaded_intervals,
-        } = request.into_inner();
+            findings: _,
+        } = report;
 
         let usage = usage.unwrap_or_default();
         let interval_bytes = (stale_intervals.iter().map(|text| text.len() + 1))

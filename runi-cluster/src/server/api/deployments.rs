@@ -2,7 +2,7 @@
 
 use super::{RpcResult, caller};
 use crate::auth::caller::Caller;
-use crate::catalog::intervals::INTERVALS;
+use crate::catalog::inspections::inspected_intervals;
 use crate::deploy::artifacts::Upload;
 use crate::deploy::deployment::{
     DEPLOYMENTS, DeployedScenario, Deployment, ReleaseRecord, deployment_key, release_table,
@@ -161,12 +161,9 @@ fn missing_intervals(
         &deployed.herd,
         name,
     );
-    let mut record = INTERVALS
-        .key(&path.shared_track())
-        .value(barn)?
-        .unwrap_or_default();
-    record.ledger.retain_unit(deployed.interval);
-    Ok(record.ledger.missing())
+    let mut ledger = inspected_intervals(barn, &path.shared_track())?;
+    ledger.retain_unit(deployed.interval);
+    Ok(ledger.missing())
 }
 
 pub(super) async fn list_scenarios(

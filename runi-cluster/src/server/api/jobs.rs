@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 /// it requires the same as an erasure.
 pub(super) fn permission(job: Job) -> Option<Permission> {
     match job {
-        Job::NoJob => None,
+        Job::NoJob | Job::Inspection => None,
         Job::Erasure | Job::ErasurePreview => Some(Permission::EraseRows),
         Job::Replay => Some(Permission::ReplayRows),
         Job::ReplayPreview => Some(Permission::ReadRows),

@@ -961,6 +961,24 @@ fn a_merge_counts_its_inserts_updates_and_deletes() {
 }
 
 #[test]
+fn a_removed_column_belongs_to_runi_even_without_the_state() {
+    let table = Table::at("t");
+    let replace = |inputs| Load {
+        mode: by_id(None, None),
+        resolution: Resolution::Adopt,
+        ..append(inputs)
+    };
+    let first = batch(vec![("id", numbers(&[1, 2])), ("old", numbers(&[5, 6]))]);
+    table.load(&replace("a"), &first);
+
+    fs::remove_file(table.state_file(0)).unwrap();
+    table.foreign_append(9);
+    table.load(&replace("b"), &ids(&[1]));
+
+    assert_eq!(table.rows(), ["1,", "2,6", "9,"]);
+}
+
+#[test]
 fn an_overwrite_counts_its_deletes_and_must_not_empty_the_table() {
     let table = Table::with_days(2);
     table.foreign_append(9);

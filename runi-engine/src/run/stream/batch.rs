@@ -11,6 +11,7 @@ use crate::run::datasets::Datasets;
 use crate::run::quarantine_writer::{QuarantineContent, QuarantineWriter, QuarantinedRows};
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
+use runi_io::dataset::Resolution;
 use runi_io::digests::digest;
 use runi_io::rows::RowBatch;
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CheckpointChange};
@@ -18,6 +19,7 @@ use runi_io::source::OpenSource;
 use runi_model::ir::{NodeId, Pipeline};
 use runi_model::lock;
 use runi_model::record::{BatchRecord, DriftRecord, RunRecord, StageRecord, StreamRecord};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 /// The name of the outputs that only store the checkpoint. No sink can have it.
@@ -33,6 +35,8 @@ pub(crate) struct StreamBatch {
     pub(crate) record: StreamRecord,
     pub(super) change: CheckpointChange,
     files: BatchFiles,
+    /// See [`StreamOutputs::may_be_empty`].
+    may_be_empty: BTreeSet<String>,
     pub(in crate::run) datasets: Arc<Datasets>,
     /// Why the batch ignores the checkpoints of the outputs, if it does.
     pub(in crate::run) reread: Option<RereadReason>,
@@ -127,6 +131,7 @@ impl StreamBatch {
             record,
             change,
             files,
+            may_be_empty: outputs.may_be_empty.clone(),
             datasets: outputs.datasets(),
             reread: outputs.reread_reason(),
             is_logged: true,
@@ -139,6 +144,17 @@ impl StreamBatch {
     /// Whether this is a batch of a CDC stream.
     pub(crate) fn is_cdc(&self) -> bool {
         self.record.retained_bytes.is_some()
+    }
+
+    /// Whether the outputs keep none of their earlier rows. Other batches only change the rows that
+    /// their records name.
+    pub(crate) fn replaces_all_rows(&self, context: &RunContext) -> bool {
+        context.resolution == Resolution::FullRefresh || self.snapshot_time.is_some()
+    }
+
+    /// Whether the scenario declares `allow_empty=true` for this sink.
+    pub(crate) fn allows_empty(&self, sink: &str) -> bool {
+        self.may_be_empty.contains(sink)
     }
 
     /// Whether this source is a stream.
@@ -247,6 +263,9 @@ impl StreamBatch {
         batch: BatchIdentity,
         context: &RunContext,
     ) -> Result<(StagedOutputs, BatchIdentity), EngineError> {
+        if context.resolution == Resolution::FullRefresh {
+            self.files.check_emptied(&outputs, &batch, context)?;
+        }
         let outputs = self
             .files
             .complete(outputs, self.change.next.as_ref(), context)?;

@@ -227,6 +227,15 @@ impl CheckpointFile {
         Ok(output.finish()?)
     }
 
+    /// Whether any stream has added files to the directory.
+    pub(super) fn has_data_files(&self, root: &Path) -> Result<bool, EngineError> {
+        let Some(directory) = &self.directory else {
+            return Ok(false);
+        };
+        let directory = table_directory(root, directory)?;
+        Ok(!files_with_prefix(&directory, DATA_PREFIX)?.is_empty())
+    }
+
     /// For a full refresh, deletes the data files and the checkpoints of all streams in the
     /// directory, except the files that `outputs` replace.
     ///

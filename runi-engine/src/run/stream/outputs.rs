@@ -19,9 +19,9 @@ use crate::run::context::RunContext;
 use crate::run::datasets::{Datasets, can_reread};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, PendingCompaction, StateTarget, TableMaintenance};
-use runi_io::dataset::{Resolution, StateNotice, StoredCheckpoint};
+use runi_io::dataset::{DatasetSpec, Resolution, StateConflict, StateNotice, StoredCheckpoint};
 use runi_io::path::exists;
-use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
+use runi_io::sink::{BatchIdentity, CheckpointChange, NO_CHECKPOINT};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
@@ -44,6 +44,8 @@ pub(super) struct StreamOutputs {
     pub(super) abandoned: Option<StreamState>,
     /// The states of the outputs whose rows a full refresh deletes.
     pub(super) discarded: Vec<StreamState>,
+    /// The names of the sinks that declare `allow_empty=true`. A batch may set it for others too.
+    pub(super) may_be_empty: BTreeSet<String>,
     datasets: Arc<Datasets>,
     checkpoint_files: Vec<CheckpointFile>,
     /// The compactions in progress, by sink name.
@@ -77,6 +79,7 @@ impl StreamOutputs {
         keys: &MaskKeys,
         partial: PartialBatch,
     ) -> Result<(Self, StreamState), EngineError> {
+        let may_be_empty = pipeline.sinks.iter().filter(|sink| sink.allow_empty);
         let mut outputs = Self {
             id: NO_CHECKPOINT,
             found: BTreeMap::new(),
@@ -84,6 +87,7 @@ impl StreamOutputs {
             attempts: Vec::new(),
             abandoned: None,
             discarded: Vec::new(),
+            may_be_empty: may_be_empty.map(|sink| sink.name.clone()).collect(),
             datasets: Arc::new(Datasets::reconcile(pipeline, options, keys)?),
             checkpoint_files: Vec::new(),
             compactions: BTreeMap::new(),
@@ -360,6 +364,32 @@ impl StreamOutputs {
 }
 
 impl BatchFiles {
+    /// Rejects a full refresh that would empty an output because its rows were quarantined. The guard
+    /// of the commit comes too late for this: [`Self::complete`] has then cleared the directories.
+    pub(super) fn check_emptied(
+        &self,
+        outputs: &StagedOutputs,
+        batch: &BatchIdentity,
+        context: &RunContext,
+    ) -> Result<(), EngineError> {
+        for sink in &batch.all_quarantined {
+            let mut staged = outputs.iter().filter(|(name, _)| name == sink);
+            if staged.any(|(_, output)| output.summary().rows > 0) {
+                continue;
+            }
+
+            let has_rows = match self.checkpoint_files.iter().find(|file| file.sink == *sink) {
+                Some(file) => file.has_data_files(&context.root)?,
+                None => context.datasets.has_rows(sink),
+            };
+            if has_rows {
+                let spec = DatasetSpec::anonymous(WriteMode::Append);
+                return Err(StateConflict::AllQuarantined.into_error(sink, &spec).into());
+            }
+        }
+        Ok(())
+    }
+
     /// Drops the empty data files, and adds the checkpoint files.
     pub(super) fn complete(
         &self,

@@ -347,6 +347,41 @@ fn a_file_is_not_emptied_because_all_rows_were_quarantined() {
 }
 
 #[test]
+fn a_full_refresh_does_not_empty_an_output_because_all_rows_were_quarantined() {
+    let delta = table("dst", "mode=append");
+    let files = r#"@sink(type=csv, path="out/dst", mode=append)"#;
+    let file = r#"@sink(type=csv, path="out/dst/copy.csv")"#;
+
+    for (source, sink) in [
+        (ONE_FILE, file),
+        (ONE_FILE, delta.as_str()),
+        (NEW_FILES, delta.as_str()),
+        (STREAM, delta.as_str()),
+        (STREAM, files),
+    ] {
+        let fixture = fixture(ITEM, &[source, sink]);
+        let has_row = || {
+            if sink == delta {
+                return rows(&fixture, "dst") == [1];
+            }
+            let mut entries = std::fs::read_dir(fixture.path("out/dst")).unwrap();
+            entries.any(|it| std::fs::read(it.unwrap().path()).is_ok_and(|it| it == b"id\n1\n"))
+        };
+        arrive(&fixture, "a", &[1]);
+        load(&fixture).succeeds();
+
+        fixture.replace(CONTRACTS, "@required", "@required @range(min=10)");
+        let refresh = || load(&fixture).full_refresh();
+        refresh().fails("E0842", &["were quarantined", "`allow_empty=true`"]);
+        assert!(has_row(), "{source} {sink}");
+
+        fixture.replace(FEATURE, sink, &sink.replace(')', ", allow_empty=true)"));
+        refresh().succeeds();
+        assert!(!has_row(), "{source} {sink}");
+    }
+}
+
+#[test]
 fn force_neither_duplicates_rows_nor_ignores_checkpoints() {
     for source in [ONE_FILE, NEW_FILES, NEW_ROWS, STREAM] {
         let fixture = fixture(ITEM, &[source, &table("dst", "mode=append")]);

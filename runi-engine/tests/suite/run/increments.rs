@@ -248,6 +248,30 @@ fn a_key_that_an_update_changes_through_a_lateral_join_is_rejected() {
 }
 
 #[test]
+fn a_filter_on_a_table_whose_key_only_warns_needs_a_decision() {
+    let with_warning_key = |source: &str, steps: &[&str], sink: &str| {
+        let fixture = workspace(&[&source.replace("=Order", "=Watched")], steps, sink);
+        let contract = format!("Contract: Watched\n  @key(id, on_fail=warn){FIELDS}");
+        fixture.write("contracts/watched.contract", contract);
+        fixture
+    };
+
+    for since in ["last", "at"] {
+        let table =
+            format!(r#"@source(type=delta, path="orders", contract=Order, since={since}) as src"#);
+        with_warning_key(&table, &[OPEN], MERGE).assert_rejected(&["E0421", "only warns"]);
+        with_warning_key(&table, &[], MERGE).assert_accepted();
+        for retract in [true, false] {
+            let sink = format!("{MERGE}, retract={retract}");
+            with_warning_key(&table, &[OPEN], &sink).assert_accepted();
+        }
+    }
+
+    // A full run over files also keeps the earlier row.
+    with_warning_key(ORDERS, &[OPEN], MERGE).assert_accepted();
+}
+
+#[test]
 fn whole_groups_equal_a_full_run() {
     assert_incremental_equals_full(&[ORDERS], &[TAGS], "mode=replace, by=id, allow_late=true");
     let count = "@do select id, count(*) as amount from Step0 group by id";

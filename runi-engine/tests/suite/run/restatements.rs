@@ -178,6 +178,90 @@ fn a_corrected_input_empties_its_day_even_after_an_edit() {
 }
 
 #[test]
+fn another_source_only_empties_or_shrinks_a_day_if_it_is_forced() {
+    for remaining in ["", "1,Bern\n"] {
+        let fixture = fixture(UNDATED, &[DAYS, APPEND]);
+        let days = || fixture.request().backfill("2026-01-01", "2026-01-02");
+        fixture.write("in/2026-01-01.csv", "id,city\n1,Bern\n2,Oslo\n");
+        fixture.write("in/2026-01-02.csv", "id,city\n3,Rome\n");
+        days().run().succeeds();
+
+        fixture.write("new/2026-01-01.csv", format!("id,city\n{remaining}"));
+        fixture.write("new/2026-01-02.csv", "id,city\n3,Rome\n");
+        fixture.replace(FEATURE, "in/", "new/");
+        let parts = ["E0842", "2 rows from other sources", "`--force`"];
+        days().run().fails().errors_contain(&parts);
+        assert_eq!(rows(&fixture, &["id"]), ["1", "2", "3"]);
+
+        days().force().run().succeeds();
+        assert_eq!(rows(&fixture, &["id"]).len(), remaining.lines().count() + 1);
+    }
+}
+
+/// Loads two days from one upstream table, and then points the scenario at another one, which only
+/// has the second day.
+fn switched_to_recent_table() -> Fixture {
+    let lines = [
+        r#"@source(type=delta, path="out/all", contract=Item) as mid"#,
+        "@interval(day)\n  @step(name=OfDay)\n    @do keep where valid_from = $start",
+        APPEND,
+        "\nScenario: Archive",
+        DAYS,
+        r#"@sink(type=delta, path="out/all", contract=Item, mode=append)"#,
+        "\nScenario: Recent",
+        DAYS,
+        r#"@sink(type=delta, path="out/recent", contract=Item, mode=append)"#,
+    ];
+    let fixture = fixture(&DATED.replace("  @key(id)\n", ""), &lines);
+    for (id, day) in [(1, "2026-01-01"), (2, "2026-01-02")] {
+        let text = format!("id,city,valid_from\n{id},Bern,{day}\n");
+        fixture.write(&format!("in/{day}.csv"), text);
+    }
+
+    for (slug, start) in [
+        ("archive", "2026-01-01"),
+        ("recent", "2026-01-02"),
+        ("load", "2026-01-01"),
+    ] {
+        let request = fixture.request().select(slug);
+        request.backfill(start, "2026-01-02").run().succeeds();
+    }
+
+    let source = r#"out/all", contract=Item) as"#;
+    fixture.replace(FEATURE, source, &source.replace("all", "recent"));
+    fixture
+}
+
+#[test]
+fn days_from_another_source_are_not_reloaded_automatically() {
+    let fixture = switched_to_recent_table();
+
+    fixture.run_scenario("load").succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["1", "2"]);
+}
+
+#[test]
+fn adopted_days_from_another_source_keep_their_rows_and_follow_its_corrections() {
+    let fixture = switched_to_recent_table();
+    let days = |slug: &str, start: &str| {
+        let request = fixture.request().select(slug);
+        request.backfill(start, "2026-01-02")
+    };
+
+    let parts = ["E0842", "from other sources", "--adopt"];
+    let report = days("load", "2026-01-01").run();
+    report.fails().errors_contain(&parts);
+    days("load", "2026-01-01").adopt().run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["1", "2"]);
+
+    let corrected = "id,city,valid_from\n3,Bern,2026-01-02\n";
+    fixture.write("in/2026-01-02.csv", corrected);
+    days("recent", "2026-01-02").run().succeeds();
+    days("load", "2026-01-01").run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["1", "3"]);
+}
+
+#[test]
 fn a_table_can_lose_a_required_column() {
     let required = "  city string @required\n";
     let fixture = fixture(&UNDATED.replace(CITY, required), &[SNAPSHOT, APPEND]);

@@ -334,3 +334,60 @@ fn a_history_counts_new_closed_and_removed_versions() {
     assert_eq!(load(&[(1, 5, text("a"))]), (0, 1, 1));
     assert_eq!(load(&[(2, 7, None)]), (0, 1, 0));
 }
+
+#[test]
+fn a_merge_keeps_the_columns_that_another_tool_adds_while_it_is_open() {
+    let root = tempdir().unwrap();
+    let location = delta("table");
+    let mode = WriteMode::Replace {
+        by: vec!["id".to_owned()],
+        delete: deletes(),
+        order: None,
+    };
+    let stage = |text: &str, has_times: bool| {
+        let mut sink = open(&SinkSpec {
+            mode: &mode,
+            key_is_unique: true,
+            query_engine: Some(Arc::new(runi_sql::DataFusionSinkQueries)),
+            ..spec(root.path(), &location, columns(has_times))
+        })
+        .unwrap();
+        let rows = batch(&[(1, 5, Some(text.to_owned()))], has_times);
+        sink.write(&rows).unwrap();
+        sink.finish().unwrap()
+    };
+    let commit = |mut staged: runi_io::sink::BoxedStagedOutput| {
+        let prepared = staged.prepare(&BatchIdentity::default()).unwrap();
+        let connectors = file_connectors();
+        let sink = connectors.get(&location).unwrap().sink().unwrap();
+        sink.commit(vec![prepared]).remove(0).unwrap();
+    };
+    commit(stage("a", true));
+
+    // Another tool takes the table over, and leaves it with the first `count` columns.
+    let entry = |version: u64| {
+        let name = format!("table/_delta_log/{version:020}.json");
+        root.path().join(name)
+    };
+    let set_columns = |version: u64, count: usize| {
+        let first = std::fs::read_to_string(entry(0)).unwrap();
+        let line = first.lines().find(|line| line.contains("\"metaData\""));
+        let mut action: serde_json::Value = serde_json::from_str(line.unwrap()).unwrap();
+        let metadata = &mut action["metaData"];
+
+        let schema = metadata["schemaString"].as_str().unwrap();
+        let mut schema: serde_json::Value = serde_json::from_str(schema).unwrap();
+        schema["fields"].as_array_mut().unwrap().truncate(count);
+        metadata["schemaString"] = schema.to_string().into();
+        metadata["configuration"] = serde_json::json!({});
+        std::fs::write(entry(version), action.to_string()).unwrap();
+    };
+
+    set_columns(1, 2);
+    let staged = stage("b", false);
+    set_columns(2, 4);
+    commit(staged);
+
+    let expected = (1, Some(5), Some("b".to_owned()), None);
+    assert_eq!(table(root.path()), [expected]);
+}

@@ -638,6 +638,7 @@ impl StateUpdate {
 
     /// Rejects a reload that deletes all rows of an interval without a sign that its input was
     /// corrected. The source may have purged them, unless the run has read the same input as before.
+    /// Other sources may never have had them, so with those, the interval must not even shrink.
     fn check_emptied_interval(
         &self,
         current: Option<&DatasetState>,
@@ -657,14 +658,20 @@ impl StateUpdate {
             && !spec.is_quarantine
             && !load.is_forced;
         let versions = previous.input_versions.zip(record.input_versions);
-        let is_corrected =
-            versions.is_some_and(|(old, new)| (old.loads, old.edits) != (new.loads, new.edits));
+        let has_same_sources = previous.has_same_sources(record.code, record.sources());
+        let is_corrected = previous.is_corrected_by(record);
 
         let rows = changes.rows.deleted;
-        let is_emptied = is_checked && record.rows == 0 && rows > 0;
-        if !is_emptied || is_corrected || previous.has_same_inputs(record) {
+        if !is_checked || rows == 0 || is_corrected || previous.has_same_inputs(record) {
+            return Ok(());
+        }
+
+        let (stored, loaded) = (previous.rows, record.rows);
+        if has_same_sources == Some(false) && loaded < stored {
+            Err(StateConflict::SourcesReplaced { stored, loaded })
+        } else if loaded > 0 {
             Ok(())
-        } else if previous.code != spec.code {
+        } else if previous.code != spec.code || previous.has_other_basis(record.basis()) {
             Err(StateConflict::WouldEmptyInterval { rows })
         } else if versions.is_some() && !spec.deletes.allows_empty {
             Err(StateConflict::IntervalPurged { rows })

@@ -111,6 +111,8 @@ struct IncrementAnalysis<'c, 'w, 'a> {
     /// The values that identify the windows of a stream.
     roles: BTreeMap<ValueId, StreamColumnRole>,
     complete_groups: Vec<CompleteGroup>,
+    /// The keys of sources that only warn about duplicates, so that their groups may be incomplete.
+    unenforced_keys: Vec<CompleteGroup>,
     /// One for each view that was traced. `None` after an error.
     flows: Vec<Option<RelationFlow>>,
     step: CurrentStep,
@@ -145,6 +147,7 @@ pub(super) fn check(
         stream,
         roles: BTreeMap::new(),
         complete_groups: Vec::new(),
+        unenforced_keys: Vec::new(),
         flows: Vec::new(),
         step: CurrentStep::default(),
         outer_rows: Vec::new(),

@@ -23,6 +23,8 @@ struct RowOrder {
     is_null_oldest: bool,
     /// The column of `since=`, if the rows come from a table.
     table_cursor: Option<ValueId>,
+    /// Whether the rows come from a change data feed.
+    is_from_feed: bool,
 }
 
 impl RowOrder {
@@ -57,7 +59,7 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         // A table may append versions and purge old ones, or update its rows in place. A lower value
         // is a late row in the first case and a correction in the second, so the user has to choose.
-        let is_ambiguous = row_order.table_cursor.is_some();
+        let is_ambiguous = row_order.table_cursor.is_some() || row_order.is_from_feed;
         let can_order = sink.is_upsert && node.location.format.is_table();
         if can_order
             && !is_ambiguous
@@ -134,6 +136,7 @@ impl IncrementAnalysis<'_, '_, '_> {
                 description: format!("`{name}` of the source `{}`", self.view_name(group.source)),
                 is_null_oldest: true,
                 table_cursor: group.cursor.filter(|_| self.is_table(group.source)),
+                is_from_feed: self.reads_deletes(group.source),
             })
         };
 
@@ -175,7 +178,7 @@ impl IncrementAnalysis<'_, '_, '_> {
             .collect()
     }
 
-    fn is_table(&self, source: usize) -> bool {
+    pub(super) fn is_table(&self, source: usize) -> bool {
         let endpoint = self.checker.endpoints.get(source);
         let location = endpoint.and_then(|endpoint| endpoint.location.as_ref());
         location.is_some_and(|location| location.format.is_table())
@@ -204,6 +207,7 @@ fn deduplication_order(sink: &SinkFlow<'_>, node: &SinkNode) -> Option<RowOrder>
         description: "the `order by` column of `row_number()`".to_owned(),
         is_null_oldest: false,
         table_cursor: None,
+        is_from_feed: false,
     })
 }
 

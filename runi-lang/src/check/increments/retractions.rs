@@ -49,6 +49,7 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         let mut views = self.key_views(sink, node).unwrap_or_default();
         let Some(identity) = self.identity(sink, node, &views) else {
+            self.reject_unenforced_key(sink);
             return Vec::new();
         };
         if identity == Identity::SourceKey {
@@ -139,13 +140,18 @@ impl IncrementAnalysis<'_, '_, '_> {
             .then_some(Identity::SourceKey)
     }
 
-    /// Whether the sink would be wrong if an updated row were filtered out without a retraction.
-    fn must_retract(&self, sink: &SinkFlow<'_>, identity: Identity) -> bool {
+    /// Whether a later run has to correct the rows that an earlier one has written.
+    fn is_maintained(&self, sink: &SinkFlow<'_>) -> bool {
         // A history always spans several runs, and its source may have a key for each version.
         let mut row_key = sink.row_key().iter();
-        let is_maintained = (self.batching != Batching::Run || sink.is_history())
+        (self.batching != Batching::Run || sink.is_history())
             && !sink.is_self_maintained()
-            && !row_key.any(|column| column.position == IntervalPosition::Within);
+            && !row_key.any(|column| column.position == IntervalPosition::Within)
+    }
+
+    /// Whether the sink would be wrong if an updated row were filtered out without a retraction.
+    fn must_retract(&self, sink: &SinkFlow<'_>, identity: Identity) -> bool {
+        let is_maintained = self.is_maintained(sink);
         match identity {
             Identity::Declared => true,
             Identity::SourceKey => {
@@ -283,6 +289,38 @@ impl IncrementAnalysis<'_, '_, '_> {
             format!("{help}; if these values never change, add `retract=false`"),
         ));
         true
+    }
+
+    /// Reports a filter on a table whose key only warns. A row with a known key may be an update, which
+    /// has to retract the stored row, or a duplicate, which must not. Files keep their earlier rows, so
+    /// there it is always a duplicate.
+    fn reject_unenforced_key(&self, sink: &SinkFlow<'_>) {
+        let flow = &sink.rows.flow;
+        let mut losses = flow.losses.values();
+        let has_filter = losses.any(|loss| loss.kind == LossKind::Filter);
+        if !has_filter || self.batching == Batching::Run || !self.is_maintained(sink) {
+            return;
+        }
+
+        let (values, inputs) = (ids(sink.row_key()), reads(sink.row_key()));
+        let Some(key) = self.unenforced_keys.iter().find(|key| {
+            flow.increments.contains(&key.source)
+                && self.is_table(key.source)
+                && key.values.is_subset(&inputs)
+                && key.cursor.is_none_or(|cursor| !values.contains(&cursor))
+        }) else {
+            return;
+        };
+
+        let source = self.view_name(key.source);
+        self.checker.ctx.emit(cannot_retract(
+            sink.span.clone(),
+            format!(
+                "the `@key` of `{source}` only warns, so a row that a filter drops may be an \
+                 update or a duplicate"
+            ),
+            "give that key `on_fail=quarantine` or `on_fail=fail`, or add `retract=true` to the sink",
+        ));
     }
 
     fn report_unknown_key(&self, sink: &SinkFlow<'_>, node: &SinkNode) {

@@ -197,11 +197,12 @@ impl IncrementAnalysis<'_, '_, '_> {
             _ => None,
         };
 
-        let key = self.source_contract(at).and_then(|contract| {
-            let key = contract.primary_key()?;
-            let is_enforced = key.on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
-            is_enforced.then_some(key.columns.as_slice())
-        });
+        let contract = self.source_contract(at);
+        let key = contract.and_then(|contract| contract.primary_key());
+        let only_warns = contract
+            .zip(key)
+            .is_some_and(|(contract, key)| key.on_fail.unwrap_or(contract.on_fail) == OnFail::Warn);
+        let key = key.map(|key| key.columns.as_slice());
         let file_name = endpoint
             .location
             .as_ref()
@@ -213,7 +214,12 @@ impl IncrementAnalysis<'_, '_, '_> {
             let Some(columns) = names.and_then(|names| source.columns(names)) else {
                 continue;
             };
-            self.complete_groups.push(CompleteGroup {
+            let groups = if is_key && only_warns {
+                &mut self.unenforced_keys
+            } else {
+                &mut self.complete_groups
+            };
+            groups.push(CompleteGroup {
                 source: at,
                 values: columns.iter().map(|column| column.id).collect(),
                 is_key,

@@ -7,10 +7,18 @@ use crate::workspace::manifest::is_secret_reference;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::LITERAL_SECRET;
 use runi_model::ir::{
-    DataLocation, HttpRequest, Pagination, StorageFormat, StorageKind, is_credential,
+    DataLocation, HttpRequest, MoreFlag, PageHint, Pagination, StorageFormat, StorageKind,
+    is_credential,
 };
 
-pub(super) const ARGUMENTS: [&str; 5] = ["headers", "next", "cursor", "page", "offset"];
+pub(super) const ARGUMENTS: [&str; 7] = [
+    "headers", "next", "cursor", "page", "offset", "more", "total",
+];
+
+const MORE_HELP: &str = "write `none`, or the keys that lead to a flag, such as \
+     `more=\"meta.has_more\"` or `more=\"not is_last\"`";
+const TOTAL_HELP: &str = "write `none`, a header, or the keys that lead to the number of records, \
+     such as `total=\"meta.total\"`";
 
 impl EndpointArguments<'_, '_> {
     /// Whether the source takes the [`ARGUMENTS`]. It ignores them if its environment replaces the
@@ -50,6 +58,8 @@ impl EndpointArguments<'_, '_> {
             query: query.to_owned(),
             headers: self.headers(),
             pagination: self.pagination(&location.format),
+            more: self.page_hint("more", MORE_HELP, more_flag),
+            total: self.page_hint("total", TOTAL_HELP, root),
         };
         self.check_credentials(&request, address);
         self.check_first_page(&request);
@@ -126,6 +136,14 @@ impl EndpointArguments<'_, '_> {
         pagination
     }
 
+    fn page_hint<T>(&mut self, key: &str, help: &str, parse: fn(&str) -> Option<T>) -> PageHint<T> {
+        let hint = self.parsed(key, help, |text| match text {
+            "none" => Some(PageHint::Ignore),
+            _ => parse(text).map(PageHint::Named),
+        });
+        hint.unwrap_or(PageHint::Detect)
+    }
+
     /// Some APIs count from 0 and others from 1, so a default would skip or repeat records.
     fn check_first_page(&mut self, request: &HttpRequest) {
         let (Pagination::PageNumber(name) | Pagination::Offset(name)) = &request.pagination else {
@@ -169,6 +187,14 @@ impl EndpointArguments<'_, '_> {
             self.report_at("path", message, "write `https://`");
         }
     }
+}
+
+fn more_flag(text: &str) -> Option<MoreFlag> {
+    let negated = text.strip_prefix("not ");
+    Some(MoreFlag {
+        keys: root(negated.unwrap_or(text).trim())?,
+        is_negated: negated.is_some(),
+    })
 }
 
 /// Whether requests to this address leave the machine without TLS.

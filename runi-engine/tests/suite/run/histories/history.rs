@@ -306,8 +306,18 @@ impl History {
         self.note(command);
 
         let before = self.workspace.rows();
-        let report = self.workspace.run(command, None);
+        let mut report = self.workspace.run(command, None);
         self.note_report(&report);
+
+        let failure = report.failure.as_ref();
+        if failure.is_some_and(Failure::is_all_quarantined) && self.workload.can_replay() {
+            let is_unchanged = self.workspace.rows() == before;
+            require(is_unchanged, "a rejected refresh keeps the rows", failure)?;
+            self.edit(Edit::AllowEmpty);
+            report = self.workspace.run(command, None);
+            self.note_report(&report);
+        }
+
         let succeeds = report.failure.is_none();
         require(succeeds, "a full refresh succeeds", &report.failure)?;
 

@@ -40,6 +40,13 @@ pub(super) struct Failure {
     pub(super) message: String,
 }
 
+impl Failure {
+    /// Whether a run was rejected because it would leave an output with none of its rows.
+    pub(super) fn is_all_quarantined(&self) -> bool {
+        self.code == "E0842" && self.message.contains("were quarantined")
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Violation {
     pub(super) rule: &'static str,

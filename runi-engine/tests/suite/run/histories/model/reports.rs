@@ -26,6 +26,10 @@ impl Model {
         let is_explained = match *code {
             // Without the state, only the user knows the days to reload.
             "" => was_disturbed || is_renamed,
+            // Only histories with replays have invalid rows.
+            "E0842" if command.is_full_refresh() && failure.is_all_quarantined() => {
+                self.workload.can_replay() && (has_rows || was_disturbed) && !now.allows_empty
+            }
             _ if command.is_full_refresh() => false,
             _ if message.contains("--accept-gaps") => {
                 is_disturbed && self.tables.len() > 1 && !command.accepts_gaps
