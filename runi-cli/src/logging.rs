@@ -17,7 +17,8 @@ use tracing_subscriber::{EnvFilter, Registry, fmt};
 /// The target of the events that explain why a run is waiting.
 const WAITING: &str = "runi::waiting";
 
-const DEFAULT_FILTER: &str = "runi::waiting=warn,runi::executors=warn,runi_ballista=warn";
+const DEFAULT_FILTER: &str =
+    "runi::waiting=warn,runi::executors=warn,runi::sources=warn,runi_ballista=warn";
 
 /// Starts to print spans and events to stderr. `verbose` is the number of `-v` flags.
 pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {

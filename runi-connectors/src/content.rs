@@ -1,6 +1,6 @@
 //! Describes the content of files and directories, on the local disk and in object stores.
 
-use crate::common::state_file::{child, has_written_files, list_directory, locate};
+use crate::common::state_file::{child, has_written_files, list_confined_directory, locate};
 use crate::delta;
 use crate::object::{ObjectStores, find_object};
 use rayon::prelude::*;
@@ -94,7 +94,7 @@ fn hash_directory(
     stores: &ObjectStores,
     directory: &Path,
 ) -> Result<BTreeMap<String, ContentHashes>, StorageError> {
-    list_directory(stores, directory)?
+    list_confined_directory(stores, directory)?
         .into_par_iter()
         .filter_map(|file| {
             let hashes = hash_file(stores, &child(directory, &file.name)).transpose()?;

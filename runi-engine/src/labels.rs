@@ -7,25 +7,26 @@
 use crate::error::EngineError;
 use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
-use runi_io::connector::{Connector, StateTarget, StoredState};
+use runi_io::connector::{Connector, STATE_DIRECTORY, StateTarget, StoredState};
 use runi_io::dataset::{
     DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
     RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{display_path, list_files};
-use runi_io::source::{ReadOptions, SourceSpec};
+use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
-use runi_model::diagnostics::run::STATE_UNREADABLE;
+use runi_model::diagnostics::run::{STATE_UNREADABLE, STORED_LABEL_LOST};
 use runi_model::glob::{is_glob, literal_prefix, partitioned_directory, trim_path};
 use runi_model::interval::Interval;
 use runi_model::ir::{
     DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
-    UpstreamSink, is_bucket, is_interval_template,
+    StorageFormat, UpstreamSink, is_bucket, is_interval_template,
 };
 use runi_model::location_pattern::is_same_location;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 /// Stands for the slug in a suggested command.
 const UNKNOWN_WRITER: &str = "SCENARIO";
@@ -89,6 +90,7 @@ pub(crate) fn stored_columns(
     let mut found = search.find(Lookup::StateOnly)?;
     // A lost state must not stand in the way of an erasure.
     found.lost = None;
+    found.sensitive_table = None;
     let rows = found.rows_or_denial(location)?.into_iter();
     Ok(rows.flat_map(|rows| rows.layout.columns).collect())
 }
@@ -333,6 +335,8 @@ struct FoundRows {
     denial: Option<StorageError>,
     /// A dataset that has rows, but whose state is damaged or missing.
     lost: Option<LostState>,
+    /// The path of a Delta table whose data files the source names, and may have sensitive values.
+    sensitive_table: Option<String>,
     /// Whether a scenario of the workspace writes the location.
     is_written: bool,
 }
@@ -340,6 +344,19 @@ struct FoundRows {
 impl FoundRows {
     /// A denial is only an error if the reader [`needs_state_access`].
     fn rows_or_denial(self, location: &DataLocation) -> Result<Vec<StoredRows>, StorageError> {
+        if let Some(table) = self.sensitive_table {
+            return Err(StorageError::External {
+                code: STORED_LABEL_LOST.id,
+                category: ErrorCategory::Data,
+                message: format!(
+                    "`{}` is part of the Delta table `{table}`, whose data files may have sensitive \
+                     values without their labels; name the table instead, with `type=delta` in a \
+                     source",
+                    location.path
+                ),
+            });
+        }
+
         if let Some(LostState { path, writer }) = self.lost {
             let writer = writer.as_deref().unwrap_or(UNKNOWN_WRITER);
             return Err(StorageError::External {
@@ -377,6 +394,14 @@ impl FoundRows {
         dataset: &DatasetRead<'_>,
         lookup: Lookup,
     ) -> Result<Option<Vec<StoredRows>>, StorageError> {
+        // The labels of a table do not describe a data file, which may have other column names.
+        if let Some(table) = dataset.as_delta_table() {
+            if table.may_have_sensitive_files()? {
+                self.sensitive_table = Some(table.location.path);
+            }
+            return Ok(Some(Vec::new()));
+        }
+
         let error = match dataset.rows(lookup) {
             Ok(DatasetRows::Absent) => return Ok(None),
             Ok(DatasetRows::Known(mut rows)) => {
@@ -661,7 +686,8 @@ impl RowSearch<'_> {
     }
 }
 
-/// The paths of the datasets that a source reaches through a partition, or through a link.
+/// The paths of the datasets that a source reaches through a partition, a link, or a data file of a
+/// Delta table.
 fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<String> {
     let connector = options.connectors.get(location).ok();
     if location.format.is_table() || connector.and_then(Connector::state).is_none() {
@@ -681,10 +707,15 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
     let root = &options.root;
     let real_root = root.canonicalize().unwrap_or_else(|_| root.clone());
     let spec = SourceSpec::of(&location.path, location, None, root);
+    let mut directories = BTreeSet::new();
     for file in list_files(&spec).unwrap_or_default() {
         let file = root.join(file.path());
         let target = file.is_symlink().then(|| file.canonicalize().ok());
-        match target.flatten() {
+        let target = target.flatten();
+        let directory = target.as_ref().unwrap_or(&file).parent();
+        directories.extend(directory.map(Path::to_path_buf));
+
+        match target {
             Some(target) => {
                 let path = display_path(&real_root, &target);
                 paths.insert(directory_of(&path).unwrap_or(path));
@@ -692,7 +723,27 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
             None => paths.extend(directory_of(&display_path(root, &file))),
         }
     }
+
+    if matches!(location.format, StorageFormat::Parquet { .. }) {
+        let tables = enclosing_delta_tables(&directories);
+        paths.extend(tables.iter().map(|table| display_path(&real_root, table)));
+    }
     paths
+}
+
+/// The real paths of the Delta tables that contain the `directories`.
+fn enclosing_delta_tables(directories: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
+    let mut visited = BTreeSet::new();
+    let mut tables = Vec::new();
+
+    for directory in directories.iter().filter_map(|it| it.canonicalize().ok()) {
+        let table = directory
+            .ancestors()
+            .take_while(|path| visited.insert(path.to_path_buf()))
+            .find(|path| path.join(DELTA_LOG).is_dir());
+        tables.extend(table.map(Path::to_path_buf));
+    }
+    tables
 }
 
 /// The path at which a location may have a state. A glob may select the files of a directory.
@@ -729,6 +780,41 @@ impl DatasetRead<'_> {
             source: connectors.written(&self.source),
             writers: self.writers.clone(),
         })
+    }
+
+    /// The local Delta table at its path, if the source reads Parquet files.
+    fn as_delta_table(&self) -> Option<Self> {
+        let reads_parquet = matches!(self.location.format, StorageFormat::Parquet { .. });
+
+        (reads_parquet && self.delta_log().is_dir()).then(|| Self {
+            search: self.search,
+            location: DataLocation::new(trim_path(&self.location.path), StorageFormat::Delta),
+            source: self.source.clone(),
+            writers: self.writers.clone(),
+        })
+    }
+
+    fn delta_log(&self) -> PathBuf {
+        let root = &self.search.options.root;
+        root.join(&self.location.path).join(DELTA_LOG)
+    }
+
+    /// Whether this Delta table has labels, had them until its rows were masked, or has lost them.
+    fn may_have_sensitive_files(&self) -> Result<bool, StorageError> {
+        let states = self.delta_log().join(STATE_DIRECTORY);
+
+        match self.rows(Lookup::StateOnly) {
+            Ok(DatasetRows::Absent) => Ok(false),
+            Ok(DatasetRows::Lost) => Ok(true),
+            Ok(DatasetRows::Known(found)) => Ok(found.into_iter().any(|mut rows| {
+                self.label_unmasked(&mut rows);
+                let was_masked = rows.state.as_ref().is_some_and(DatasetState::was_masked);
+                was_masked || rows.labeled_columns().count() > 0
+            })),
+            // Another tool's table has no labels, even if Runi cannot read its log.
+            Err(_) if states.try_exists().is_ok_and(|exists| !exists) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether only a state can tell which of its values are sensitive.

@@ -1,7 +1,10 @@
-//! Converts UUIDs to strings, as contracts declare them. `arrow-avro` and ADBC drivers return their
-//! 16 bytes.
+//! Converts UUIDs to strings, as contracts declare them. The Avro and Parquet libraries and ADBC
+//! drivers return their 16 bytes.
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray, StructArray, make_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, FixedSizeBinaryArray, RecordBatch, StringArray, StructArray,
+    make_array,
+};
 use arrow::datatypes::{DataType, Field, FieldRef};
 use arrow::error::ArrowError;
 use std::sync::Arc;
@@ -28,13 +31,7 @@ pub(crate) fn uuid_strings(
 
     let values: ArrayRef = match values.data_type().clone() {
         DataType::FixedSizeBinary(16) if is_uuid => {
-            let text = |bytes: &[u8]| Some(Uuid::from_slice(bytes).ok()?.to_string());
-            let uuids = values.as_fixed_size_binary().iter();
-            Arc::new(
-                uuids
-                    .map(|uuid| uuid.and_then(text))
-                    .collect::<StringArray>(),
-            )
+            Arc::new(uuid_texts(values.as_fixed_size_binary()))
         }
         _ => with_converted_children(values, uuid_strings)?,
     };
@@ -44,6 +41,12 @@ pub(crate) fn uuid_strings(
         converted.metadata_mut().clear();
     }
     Ok((Arc::new(converted), values))
+}
+
+/// Each UUID in lower case, with hyphens.
+pub(crate) fn uuid_texts(uuids: &FixedSizeBinaryArray) -> StringArray {
+    let text = |bytes: &[u8]| Some(Uuid::from_slice(bytes).ok()?.to_string());
+    uuids.iter().map(|uuid| uuid.and_then(text)).collect()
 }
 
 /// Returns the new field and the new values of a column.

@@ -230,6 +230,33 @@ fn only_aggregated_floats_have_a_tolerance() {
 }
 
 #[test]
+fn the_tolerance_follows_the_lineage_of_each_column() {
+    let feature = |seconds: u32| {
+        format!(
+            "Feature: F\n\nScenario: times\n  \
+             @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  \
+             @do select id, s as plain, (s + sum(s) over ()) / 5 as mixed \
+             from (select id, cast({seconds} + id as double) as s from raw)\n  @sink\n\n\
+             Scenario: copies\n  \
+             @step(name=Swap)\n  @do select id, plain as mixed, mixed as plain from times\n  \
+             @step(name=Halve)\n  @do half = plain / 2\n  @sink\n"
+        )
+    };
+    let space = space(&feature(1_700_000_000));
+    space.write("features/all.dsl", feature(1_700_000_001));
+
+    let data = data_diff(&space);
+
+    for (dataset, column) in [(0, "plain"), (1, "mixed")] {
+        assert_eq!(
+            data["datasets"][dataset]["changed_columns"],
+            json!([{"name": column, "changed_rows": 4}]),
+            "{data:#}"
+        );
+    }
+}
+
+#[test]
 fn a_dataset_that_is_named_after_its_path_can_move() {
     let feature = "Feature: F\n\nScenario: ids\n  \
         @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  @do select id from raw\n  \

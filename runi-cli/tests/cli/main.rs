@@ -67,6 +67,7 @@ mod nested_fields;
 mod other_workspaces;
 mod packages;
 mod packaging;
+mod parquet_types;
 mod partitions;
 #[cfg(feature = "wasm")]
 mod plugins;

@@ -80,6 +80,36 @@ fn a_row_is_traced_to_its_position_in_the_source() {
 }
 
 #[test]
+fn a_metadata_column_can_be_passed_on_but_not_assigned() {
+    let space = shop();
+    space.write(
+        "contracts/loaded.contract",
+        "Contract: Loaded\n  id int64\n  _runi_run string\n",
+    );
+    let check = |action: &str| {
+        let source = r#"@source(type=delta, path="out/clean", contract=Loaded) as loaded"#;
+        let sink = r#"@sink(type=csv, path="out/copy.csv")"#;
+        space.write(
+            "features/copy.dsl",
+            format!("Feature: Copy\n\nScenario: copy\n  {source}\n  @do {action}\n  {sink}\n"),
+        );
+        space.runi(&["check"])
+    };
+
+    check("select * from loaded order by id").exits(0);
+    for action in [
+        "_runi_run = 'forged'",
+        "_runi_run = upper(_runi_run)",
+        "_runi_source = _runi_run",
+        "select id, 'forged' as _runi_stage from loaded order by id",
+    ] {
+        let done = check(action).exits(1);
+        let text = format!("{}{}", done.stdout, done.stderr);
+        assert!(text.contains("is reserved"), "{action}: {text}");
+    }
+}
+
+#[test]
 fn a_trace_shows_no_sensitive_value() {
     let space = shop();
     space.runi(&["run"]).exits(0);

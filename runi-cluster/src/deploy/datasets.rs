@@ -91,6 +91,12 @@ impl DatasetSources {
             .find_map(|offer| working_directory(herd.name(), offer))
     }
 
+    /// Whether agents are connected, but all of their directories are reserved for other herds.
+    pub(crate) fn offers_only_to_others(&self, herd: &HerdId) -> bool {
+        let mut offered = self.offers.iter().map(|offer| offer.to_herd(herd.name()));
+        !self.offers.is_empty() && offered.all(<[_]>::is_empty)
+    }
+
     /// The directories of the connected agents, and then those of earlier ones.
     fn known_offers(&self, herd: &str) -> impl Iterator<Item = &[DataDirectory]> {
         let connected = self.offers.iter().map(move |offer| offer.to_herd(herd));

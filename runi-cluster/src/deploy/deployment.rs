@@ -863,6 +863,29 @@ mod tests {
     }
 
     #[test]
+    fn only_a_warehouse_is_metered() {
+        for (location, is_metered) in [
+            ("snowflake://acme-main/SHOP/PUBLIC.ORDERS", true),
+            ("postgres://localhost/shop/public.orders", false),
+            ("s3://lake/snowflake", false),
+            ("snowflake", false),
+        ] {
+            let output = SinkOutput {
+                sink: "orders".to_owned(),
+                location: location.to_owned(),
+                declared: location.to_owned(),
+                contract: String::new(),
+                version: String::new(),
+            };
+            let scenario = DeployedScenario {
+                outputs: vec![output],
+                ..DeployedScenario::default()
+            };
+            assert_eq!(scenario.has_metered_outputs(), is_metered, "{location}");
+        }
+    }
+
+    #[test]
     fn only_an_object_store_can_replace_the_data_directory_for_staging() {
         let pipeline = Pipeline {
             resources: Some(Needed {

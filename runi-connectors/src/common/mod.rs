@@ -1,6 +1,7 @@
 //! Building blocks that several connectors use.
 
 pub(crate) mod assembly;
+pub(crate) mod confined;
 pub(crate) mod connections;
 pub(crate) mod data_files;
 pub(crate) mod horizon;

@@ -1,16 +1,22 @@
 //! Splits rows into partitions, which are stored in directories such as `day=2026-01-05`.
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, RecordBatch, StringArray};
+use arrow::compute::kernels::cast_utils::parse_decimal;
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::{DataType, FieldRef};
+use arrow::datatypes::{DataType, Decimal128Type, FieldRef, Int64Type, TimeUnit};
 use arrow::error::ArrowError;
+use chrono::{DateTime, Datelike};
 use runi_io::display::check_range;
 use runi_io::hive;
 use runi_io::rows::DELETED;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The partition columns and their values, as the Delta log stores them. `None` is null.
+///
+/// Writers spell the same timestamp or decimal differently, so rows must be matched by
+/// [`Self::column`], not by these strings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct PartitionValues(pub(crate) Vec<(String, Option<String>)>);
@@ -35,12 +41,67 @@ impl PartitionValues {
         rows: usize,
     ) -> Option<Result<ArrayRef, ArrowError>> {
         let (_, value) = self.0.iter().find(|(name, _)| name == field.name())?;
-        let texts = StringArray::from(vec![
-            value.as_deref().filter(|value| !value.is_empty());
-            rows
-        ]);
-        Some(cast(&texts, field.data_type()))
+        let text = value.as_deref().filter(|value| !value.is_empty());
+        Some(deserialize(field, text, rows))
     }
+}
+
+/// Parses a partition value, and repeats it `rows` times.
+fn deserialize(field: &FieldRef, text: Option<&str>, rows: usize) -> Result<ArrayRef, ArrowError> {
+    // The value may be sensitive.
+    let invalid = || {
+        let name = field.name();
+        ArrowError::ParseError(format!("a partition has an invalid value for `{name}`"))
+    };
+
+    let ty = field.data_type();
+    if let (DataType::Decimal128(precision, scale), Some(text)) = (ty, text) {
+        // Unlike a cast, this accepts the exponents that Java writes, as in `1E-8`.
+        let value =
+            parse_decimal::<Decimal128Type>(text, *precision, *scale).map_err(|_| invalid())?;
+        let values = Decimal128Array::from_value(value, rows);
+        return Ok(Arc::new(values.with_data_type(ty.clone())));
+    }
+
+    let values = cast(&StringArray::from(vec![text; rows]), ty)?;
+    if matches!(ty, DataType::Timestamp(..)) && text.is_some() && values.null_count() > 0 {
+        return Err(invalid());
+    }
+    Ok(values)
+}
+
+/// Formats a column as the Delta protocol's [partition
+/// values](https://github.com/delta-io/delta/blob/master/PROTOCOL.md#partition-value-serialization).
+fn serialize(name: &str, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    let DataType::Timestamp(_, zone) = column.data_type() else {
+        return cast(column, &DataType::Utf8);
+    };
+
+    // Without the `Z`, Spark would read an instant in the time zone of its session.
+    let pattern = match zone {
+        Some(_) => "%Y-%m-%dT%H:%M:%S%.6fZ",
+        None => "%Y-%m-%d %H:%M:%S%.6f",
+    };
+    let to_text = |micros: i64| {
+        DateTime::from_timestamp_micros(micros)
+            .filter(|time| (1..=9999).contains(&time.year()))
+            .map(|time| time.format(pattern).to_string())
+            .ok_or_else(|| {
+                ArrowError::InvalidArgumentError(format!(
+                    "column `{name}` has a timestamp outside of the years 1 to 9999, which \
+                     partitions cannot store"
+                ))
+            })
+    };
+
+    let in_micros = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
+    let micros = cast(&cast(column, &in_micros)?, &DataType::Int64)?;
+    let texts = micros
+        .as_primitive::<Int64Type>()
+        .iter()
+        .map(|micros| micros.map(to_text).transpose())
+        .collect::<Result<StringArray, _>>()?;
+    Ok(Arc::new(texts))
 }
 
 /// The [directory](PartitionValues::directory) of each row that [`DELETED`] marks.
@@ -57,7 +118,7 @@ pub(crate) fn deleted_directories(
     let mut partitions = vec![PartitionValues::default(); rows.num_rows()];
     for name in partitioned_by {
         let column = rows.column(rows.schema_ref().index_of(name)?);
-        let texts = cast(column, &DataType::Utf8)?;
+        let texts = serialize(name, column)?;
         for (partition, text) in partitions.iter_mut().zip(texts.as_string::<i32>()) {
             partition.0.push((name.clone(), text.map(str::to_owned)));
         }
@@ -91,7 +152,7 @@ pub(crate) fn partitions(
     let texts = chosen
         .map(|(name, column)| {
             check_range(Some(name.as_str()), column)?;
-            Ok((name, cast(column, &DataType::Utf8)?))
+            Ok((name, serialize(name, column)?))
         })
         .collect::<Result<Vec<_>, ArrowError>>()?;
 

@@ -47,7 +47,9 @@ pub(crate) use files::{
 pub(crate) use intervals::{
     count_interval_rows, lacks_nested_output, load_intervals, record_erasure, shared_directory,
 };
-pub(crate) use listing::{find_partition, list_directory, local_stamp, object_stamp};
+pub(crate) use listing::{
+    find_partition, list_confined_directory, list_directory, local_stamp, object_stamp,
+};
 pub(crate) use storage::download_state;
 
 use claim::Claim;

@@ -17,9 +17,10 @@ use runi_io::connector::{
     ErasureMatches, ErasureSpec, PendingCompaction, PublishedContent, RunOutput, StateStore,
     StateTarget, TableMaintenance,
 };
-use runi_io::dataset::{DatasetSpec, RowIntegrity, StoredDataset};
+use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, RowIntegrity, StoredDataset};
 use runi_io::path::{is_directory, table_directory};
 use runi_io::payload::Payload;
+use runi_io::redaction::without_partition_values;
 use runi_io::runtime::block_on;
 use runi_io::sink::{
     CommitOutcome, LocalEffect, PartWriter, SinkSpec, SinkWriter, TaskResources, TransactionalSink,
@@ -29,7 +30,9 @@ use runi_io::source::{
 };
 use runi_model::content::ContentManifest;
 use runi_model::interval::Interval;
-use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat, is_interval_template};
+use runi_model::ir::{
+    DataLocation, MetadataColumn, OBJECT_SCHEMES, StorageFormat, is_interval_template,
+};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -269,6 +272,25 @@ impl StateStore for DeltaConnector {
         let state = found.snapshot().map_err(|error| table.failed(error))?;
         table.count_rows(list(state))
     }
+
+    fn replaced_columns(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
+        if is_interval_template(&target.location.path) {
+            return Ok(Vec::new());
+        }
+        let Some(path) = existing_path(target)? else {
+            return Ok(Vec::new());
+        };
+
+        let found = block_on(ACCESS, self.cache.load(&self.stores, &path))?;
+        let Some(table) = found.map_err(|error| read_error(target, &path, &error))? else {
+            return Ok(Vec::new());
+        };
+
+        let schema = table.config().logical_schema();
+        let mut names: Vec<String> = schema.fields().map(|it| it.name().clone()).collect();
+        names.retain(|name| name != LOAD_COLUMN && !MetadataColumn::is_reserved(name));
+        Ok(names)
+    }
 }
 
 impl Eraser for DeltaConnector {
@@ -380,9 +402,17 @@ impl DeltaConnector {
 }
 
 fn read_error(target: &StateTarget<'_>, path: &Path, error: &DeltaTableError) -> StorageError {
-    match io_error(error) {
-        Some(source) => StorageError::io("read", path)(source),
-        None => StorageError::sink(&target.location.path, message(error)),
+    if let Some(source) = io_error(error) {
+        return StorageError::io("read", path)(source);
+    }
+
+    // The code is that of a sink's target, but sources and listings also read the state.
+    let (table, why) = (&target.location.path, message(error));
+    let rejected = StorageError::sink(table, why.clone());
+    StorageError::External {
+        code: rejected.code(),
+        category: rejected.category(),
+        message: without_partition_values(&format!("cannot read the table `{table}`: {why}")),
     }
 }
 

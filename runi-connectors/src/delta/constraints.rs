@@ -1,5 +1,5 @@
-//! Checks new rows against the rules of their table: `NOT NULL`, [check constraints], [invariants] and
-//! [generated columns].
+//! Checks new rows against the rules of their table: `NOT NULL`, string lengths,
+//! [check constraints], [invariants] and [generated columns].
 //!
 //! [check constraints]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#check-constraints
 //! [invariants]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#column-invariants
@@ -9,10 +9,11 @@ use super::DeltaSinkTable;
 use super::data_file::NewFile;
 use super::error::IncompatibleTable;
 use super::history::arrow_fields;
+use super::nested::{nested_fields, without_nulls};
 use super::old_files::{OldFile, RowSubset};
 use super::spark_sql::{Condition, translate};
-use arrow::array::{Array, ArrayRef, AsArray};
-use arrow::compute::{filter, is_not_null};
+use super::string_length::LengthLimit;
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use buoyant_kernel::table_configuration::TableConfiguration;
@@ -35,6 +36,37 @@ pub(super) struct Constraints {
     conditions: BTreeMap<String, Condition>,
     /// The columns in which the table forbids a null that the sink allows, at any depth.
     not_null: BTreeSet<String>,
+    #[serde(default)]
+    lengths: BTreeSet<LengthLimit>,
+}
+
+impl Constraints {
+    /// Whether [`Self::violated_by`] needs this column.
+    fn checks_values_of(&self, column: &str) -> bool {
+        self.not_null.contains(column) || self.lengths.iter().any(|it| it.is_in_column(column))
+    }
+
+    /// Describes the first `NOT NULL` or length limit that the `rows` violate.
+    fn violated_by(
+        &self,
+        rows: &RecordBatch,
+        columns: &StructType,
+    ) -> Result<Option<String>, ArrowError> {
+        for name in &self.not_null {
+            if let Some((values, column)) = rows.column_by_name(name).zip(columns.field(name))
+                && has_forbidden_null(values, column.data_type(), column.is_nullable())?
+            {
+                return Ok(Some(format!("`NOT NULL` in the column `{name}`")));
+            }
+        }
+
+        for limit in &self.lengths {
+            if limit.is_exceeded(rows)? {
+                return Ok(Some(limit.describe()));
+            }
+        }
+        Ok(None)
+    }
 }
 
 impl DeltaSinkTable {
@@ -61,6 +93,9 @@ impl DeltaSinkTable {
             add_column_rules(column, ours.is_some(), &mut expressions)?;
             if ours.is_some_and(|ours| is_stricter(column, ours)) {
                 constraints.not_null.insert(column.name().clone());
+            }
+            if ours.is_some() {
+                constraints.lengths.extend(LengthLimit::all_of(column));
             }
         }
 
@@ -89,8 +124,7 @@ impl DeltaSinkTable {
         }
 
         let columns = self.schema_after(config).map_err(rejected)?;
-        if let Some(column) = self.first_null(&constraints.not_null, &columns, files)? {
-            let name = format!("`NOT NULL` in the column `{column}`");
+        if let Some(name) = self.first_violation(&constraints, &columns, files)? {
             return Err(rejected(IncompatibleTable::ViolatedConstraint { name }));
         }
 
@@ -114,35 +148,34 @@ impl DeltaSinkTable {
         Ok(constraints)
     }
 
-    /// The first of the `checked` columns that has a null where the table's `columns` forbid it.
-    fn first_null(
+    /// Describes the first `NOT NULL` or length limit that a row of the `files` violates.
+    fn first_violation(
         &self,
-        checked: &BTreeSet<String>,
+        constraints: &Constraints,
         columns: &StructType,
         files: &[NewFile],
     ) -> Result<Option<String>, StorageError> {
         let mut fields = arrow_fields(&self.schema)?;
-        fields.retain(|field| checked.contains(field.name()));
+        fields.retain(|field| constraints.checks_values_of(field.name()));
+        if fields.is_empty() {
+            return Ok(None);
+        }
         let schema = Arc::new(Schema::new(fields));
 
         let search = |file: &OldFile| -> Result<Option<String>, EncodeError> {
             for batch in file.rows(RowSubset::Remaining, Arc::clone(&schema))? {
-                for (field, values) in schema.fields().iter().zip(batch?.columns()) {
-                    if let Some(column) = columns.field(field.name())
-                        && has_forbidden_null(values, column.data_type(), column.is_nullable())?
-                    {
-                        return Ok(Some(field.name().clone()));
-                    }
+                if let Some(rule) = constraints.violated_by(&batch?, columns)? {
+                    return Ok(Some(rule));
                 }
             }
             Ok(None)
         };
 
-        for file in files.iter().filter(|_| !checked.is_empty()) {
+        for file in files {
             self.check_interrupt()?;
             let found = search(&OldFile::staged(self, file)?);
-            if let Some(column) = found.map_err(|error| error.at(&self.sink, &self.path))? {
-                return Ok(Some(column));
+            if let Some(rule) = found.map_err(|error| error.at(&self.sink, &self.path))? {
+                return Ok(Some(rule));
             }
         }
         Ok(None)
@@ -194,18 +227,6 @@ fn add_column_rules(
     Ok(())
 }
 
-/// The fields of the outermost structs in a type.
-pub(super) fn nested_fields(ty: &DataType) -> Vec<&StructField> {
-    match ty {
-        DataType::Struct(fields) => fields.fields().collect(),
-        DataType::Array(list) => nested_fields(list.element_type()),
-        DataType::Map(map) => [map.key_type(), map.value_type()]
-            .map(nested_fields)
-            .concat(),
-        DataType::Primitive(_) | DataType::Variant(_) => Vec::new(),
-    }
-}
-
 /// Whether a field of the table forbids a null that `ours` allows, at any depth.
 fn is_stricter(table: &StructField, ours: &StructField) -> bool {
     ours.is_nullable() && !table.is_nullable()
@@ -244,7 +265,7 @@ fn has_forbidden_null(
     }
 
     // The parts of a null are not values.
-    let values = filter(values, &is_not_null(values)?)?;
+    let values = without_nulls(values)?;
     let mut parts = Vec::new();
     match ty {
         DataType::Struct(fields) => {

@@ -11,6 +11,7 @@ use super::log::{actions, entry_name, io_error, load, message, wrapped};
 use super::protocol::reader_features;
 use super::references::path_in_table;
 use super::{ACCESS, time_travel};
+use crate::common::confined::{ConfinementError, confined_file};
 use crate::common::state_file::child;
 use crate::content::hash_file;
 use crate::object::ObjectStores;
@@ -46,6 +47,10 @@ pub(crate) fn describe(
     };
 
     let hash = |file: &mut ManifestFile| -> Result<(), StorageError> {
+        if remote_address(path).is_none() {
+            confined_file(path, &file.path).map_err(ConfinementError::into_invalid_content)?;
+        }
+
         let hashes = hash_file(stores, &child(path, &file.path))?;
         file.sha256 = hashes.map(|hashes| hashes.sha256);
         Ok(())

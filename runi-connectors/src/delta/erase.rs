@@ -14,6 +14,7 @@ use super::references::is_canonical;
 use super::replace::write_rows;
 use super::state::{forget_value_ranges, state_of};
 use super::{mapping, vacuum};
+use crate::common::partition::PartitionValues;
 use crate::common::staging::StagingArea;
 use crate::object::ObjectStores;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
@@ -187,8 +188,7 @@ impl ExistingTable {
             }
             let rows = rows.finish();
             if rows.count_set_bits() > 0 {
-                let identifies_subject =
-                    identifies_subject(file.partition.0.iter().cloned(), filter)?;
+                let identifies_subject = identifies_subject(&file.partition, &columns, filter)?;
                 found.is_in_paths |= identifies_subject;
                 hits.push(MatchedFile {
                     file,
@@ -206,7 +206,8 @@ impl ExistingTable {
             .any(|name| filter.needs(name))
         {
             for directory in self.table.wait(directories_in_log(table))? {
-                found.is_in_paths |= identifies_subject(hive::values(&directory), filter)?;
+                let partition = PartitionValues(hive::values(&directory).collect());
+                found.is_in_paths |= identifies_subject(&partition, &columns, filter)?;
             }
         }
         Ok((hits, found))
@@ -539,11 +540,20 @@ async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>>
 }
 
 fn identifies_subject(
-    partition: impl Iterator<Item = (String, Option<String>)>,
+    partition: &PartitionValues,
+    table: &Schema,
     filter: &mut dyn ErasureFilter,
 ) -> Result<bool, StorageError> {
-    let columns =
-        partition.map(|(name, value)| (name, Arc::new(StringArray::from(vec![value])) as ArrayRef));
+    // Values are compared in the table's types, because writers spell them differently. A directory
+    // of an earlier schema may not fit these types.
+    let columns = partition.0.iter().map(|(name, value)| {
+        let field = table.fields().find(name);
+        let typed = field.and_then(|(_, field)| partition.column(field, 1)?.ok());
+        let text = || Arc::new(StringArray::from(vec![value.as_deref()])) as ArrayRef;
+        let typed = typed.filter(|column| column.null_count() == 0);
+        (name, typed.unwrap_or_else(text))
+    });
+
     // A table without partitions has no such batch.
     RecordBatch::try_from_iter(columns).map_or(Ok(false), |batch| {
         Ok(filter.match_rows(&batch)?.own.count_set_bits() > 0)

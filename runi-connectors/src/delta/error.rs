@@ -35,6 +35,14 @@ pub(super) enum IncompatibleTable {
     )]
     ForeignColumns(Vec<String>),
     #[error(
+        "the stored rows of this interval have values in {}, which another tool has added and the \
+         sink does not write, so reloading them would lose these values; declare these columns and \
+         supply their values, or set them to null in the stored rows; to keep the values of whole \
+         columns, use `mode=merge`",
+        quoted_list(.0)
+    )]
+    ForeignValues(Vec<String>),
+    #[error(
         "several rows of the table have the key of one new row, so it is ambiguous which values \
          of {} it keeps; remove the duplicates from the table",
         quoted_list(.0)
@@ -65,13 +73,36 @@ pub(super) enum IncompatibleTable {
          old name, or write to a new table"
     )]
     RenamedColumn { from: String, to: String },
+    #[error(
+        "the sink writes `{ours}`, but the table spells it `{stored}`, and Delta column names are \
+         case-insensitive; rename it to `{stored}` in a step, and in the sink's contract"
+    )]
+    OtherSpelling { ours: String, stored: String },
     #[error("the table has no partitions; remove `partition=`, or write to a new table")]
     NotPartitioned,
     #[error("the table is partitioned by {}; write `partition=\"{}\"`", quoted_list(columns), columns.join(", "))]
     OtherPartitions { columns: Vec<String> },
+    #[error(
+        "the table is partitioned by {}, so the sink must write {}; add each partition column to \
+         its rows and its contract, and write `partition=\"{}\"`",
+        quoted_list(columns),
+        quoted_list(omitted),
+        columns.join(", ")
+    )]
+    OmittedPartitions {
+        columns: Vec<String>,
+        omitted: Vec<String>,
+    },
     #[error("the columns do not match the table: {}; as the sink keeps rows of the table, undo \
          the change, reload the table with `--full-refresh`, or write to a new table", differences.join("; "))]
     Columns { differences: Vec<String> },
+    /// A full refresh is no remedy, because it would delete what other tools have written.
+    #[error(
+        "the columns do not match the table: {}; Runi does not manage this table, so adapt the sink \
+         to it, ask its owner to change it, or write to a new table",
+        differences.join("; ")
+    )]
+    UnmanagedColumns { differences: Vec<String> },
     #[error("{}; write the table again with the wider types: \
          `runi table widen '{path}' {contract} --yes`", differences.join("; "))]
     NarrowerTypes {

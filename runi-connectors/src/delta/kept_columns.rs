@@ -1,4 +1,4 @@
-//! Lets the rows that a merge updates keep their values in the columns of other tools, as with SQL's
+//! Lets the rows that a merge updates keep their values in the columns that it omits, as with SQL's
 //! `MERGE … UPDATE SET`.
 
 use super::error::IncompatibleTable;

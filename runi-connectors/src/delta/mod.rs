@@ -23,6 +23,7 @@ mod log;
 mod maintenance;
 mod mapping;
 mod merge;
+mod nested;
 mod old_files;
 mod ownership;
 mod parts;
@@ -42,6 +43,7 @@ mod state;
 mod statistics;
 mod step;
 mod storage;
+mod string_length;
 mod tasks;
 mod time_travel;
 mod vacuum;
@@ -98,7 +100,7 @@ pub struct DeltaSinkTable {
     /// Whether the key of the write mode identifies a row, so that a match counts as an update.
     #[serde(skip)]
     counts_updates: bool,
-    /// The columns of other tools that an upsert does not write. Updated rows keep their values.
+    /// The columns that an upsert does not write. Updated rows keep their values.
     #[serde(skip)]
     kept_columns: Vec<String>,
     partitioned_by: Vec<String>,
@@ -246,8 +248,29 @@ impl DeltaSinkTable {
             return Err(IncompatibleTable::ChangedMapping);
         }
 
-        check_partitions(&self.partitioned_by, config.metadata().partition_columns())?;
+        if self.keeps_rows {
+            schema::check_spelling(&self.schema, &config.logical_schema())?;
+        }
+        self.check_partitions(config.metadata().partition_columns())?;
         self.new_schema(config).map(|_| ())
+    }
+
+    fn check_partitions(&self, table: &[String]) -> Result<(), IncompatibleTable> {
+        if self.partitioned_by == table {
+            return Ok(());
+        }
+
+        let columns = table.to_vec();
+        let mut omitted = columns.clone();
+        omitted.retain(|name| !self.schema.contains(name));
+
+        Err(if columns.is_empty() {
+            IncompatibleTable::NotPartitioned
+        } else if omitted.is_empty() {
+            IncompatibleTable::OtherPartitions { columns }
+        } else {
+            IncompatibleTable::OmittedPartitions { columns, omitted }
+        })
     }
 
     /// The columns of the table after a commit.
@@ -308,17 +331,5 @@ fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), Incompatib
     Err(IncompatibleTable::RenamedColumn {
         from: from.clone(),
         to: to.clone(),
-    })
-}
-
-fn check_partitions(ours: &[String], table: &[String]) -> Result<(), IncompatibleTable> {
-    if ours == table {
-        return Ok(());
-    }
-    Err(match table {
-        [] => IncompatibleTable::NotPartitioned,
-        _ => IncompatibleTable::OtherPartitions {
-            columns: table.to_vec(),
-        },
     })
 }

@@ -2,20 +2,32 @@
 //!
 //! A column or a nested field belongs to whoever has added it. Table properties record what Runi has
 //! done, so that they change together with the schema, and do not depend on the state.
+//!
+//! The record has only names, and cannot tell one sink from another. It therefore has no say in which
+//! values an upsert keeps, and only decides whether a load that cannot keep them fails.
 
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
-use super::constraints::nested_fields;
 use super::error::IncompatibleTable;
+use super::mapping;
+use super::nested::{FieldPath, nested_fields, values_at};
+use super::old_files::{OldFile, RowSubset};
+use super::replace::candidates;
 use super::schema::is_managed;
+use arrow::array::Array;
+use arrow::datatypes::Schema;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{DataType, Metadata, MetadataExt, StructType};
+use deltalake_core::table::state::DeltaTableState;
+use runi_formats::encode::EncodeError;
+use runi_formats::parquet::MappingMode;
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, Resolution, StateConflict};
+use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, LoadId, Resolution, StateConflict};
 use runi_io::sink::SinkSpec;
 use runi_model::ir::{MetadataColumn, WriteMode};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The table property with the fields that belong to Runi, as a JSON array of [`FieldPath`]s.
 const OWN_FIELDS: &str = "runi.fields";
@@ -23,11 +35,8 @@ const OWN_FIELDS: &str = "runi.fields";
 /// The property that an unmanaged table has while Runi's last load is an overwrite.
 const OVERWRITTEN: &str = "runi.overwritten";
 
-/// The name of a column, followed by those of nested fields.
-type FieldPath = Vec<String>;
-
 impl DeltaSinkTable {
-    /// The columns of other tools that an upsert omits, and whose stored values it must keep.
+    /// The columns that an upsert omits, and whose stored values it keeps, whoever has added them.
     ///
     /// # Errors
     /// If the upsert would lose the values of a field of another tool.
@@ -42,19 +51,60 @@ impl DeltaSinkTable {
         // Without a unique key, no new row is the successor of a particular stored one.
         let updates_rows = self.counts_updates || matches!(self.mode, WriteMode::History { .. });
         let table = config.logical_schema();
-        let can_keep = |path: &FieldPath| match path.as_slice() {
-            [name] if updates_rows => table
-                .field(name)
-                .is_some_and(|column| !has_variant(column.data_type())),
-            _ => false,
-        };
+        let kept: Vec<String> = table
+            .fields()
+            .filter(|column| updates_rows && !has_variant(column.data_type()))
+            .map(|column| column.name().clone())
+            .filter(|name| !is_metadata_column(name) && !self.schema.contains(name))
+            .collect();
 
-        let (kept, lost): (Vec<FieldPath>, Vec<FieldPath>) =
-            self.omitted_foreign(config).into_iter().partition(can_keep);
+        let lost = self.lost_fields(config, &kept);
         if lost.is_empty() {
-            return Ok(dotted(&kept));
+            return Ok(kept);
         }
         Err(IncompatibleTable::ForeignColumns(dotted(&lost)))
+    }
+
+    /// Fails if the stored rows of an interval have values in fields of other tools that their
+    /// replacements would lack. The commit fails if another writer changes these rows after `state`.
+    ///
+    /// `--force` does not lift this check, because it is the usual way to reload an interval.
+    pub(super) fn check_reload(
+        &self,
+        state: &DeltaTableState,
+        load: LoadId,
+    ) -> Result<(), StorageError> {
+        let config = state.snapshot().table_configuration();
+        let lost = self.lost_fields(config, &self.kept_columns);
+        if lost.is_empty() {
+            return Ok(());
+        }
+
+        // A field that is newer than the mapping of this load would seem to be null.
+        let rejected = |error: IncompatibleTable| StorageError::sink(&self.sink, error.to_string());
+        let is_mapped = self.mapping.mode != MappingMode::None;
+        if is_mapped && self.mapping != mapping::of_load(&self.schema, config) {
+            return Err(rejected(IncompatibleTable::ChangedMapping));
+        }
+
+        let files = candidates(state, Some(load), false);
+        for mut file in self.old_files(files.into_iter().map(|it| it.file).collect())? {
+            self.check_interrupt()?;
+            let stored = file.schema();
+            let mut columns = stored.fields().to_vec();
+            columns.retain(|column| lost.iter().any(|path| path.first() == Some(column.name())));
+            if columns.is_empty() {
+                continue;
+            }
+
+            file.search_load(&self.sink, load)?;
+            let filled = filled_fields(&file, Schema::new(columns), &lost)
+                .map_err(|error| error.at(&self.sink, file.file.path()))?;
+            if !filled.is_empty() {
+                return Err(rejected(IncompatibleTable::ForeignValues(dotted(&filled))));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if an overwrite would destroy rows or columns of another tool's table. Only a full
@@ -112,6 +162,13 @@ impl DeltaSinkTable {
         Ok(metadata)
     }
 
+    /// The omitted fields of other tools that are outside of the `kept` columns.
+    fn lost_fields(&self, config: &TableConfiguration, kept: &[String]) -> Vec<FieldPath> {
+        let mut lost = self.omitted_foreign(config);
+        lost.retain(|path| path.first().is_none_or(|column| !kept.contains(column)));
+        lost
+    }
+
     /// The outermost fields of other tools that the sink does not write.
     fn omitted_foreign(&self, config: &TableConfiguration) -> Vec<FieldPath> {
         let (written, own) = (field_paths(&self.schema), own_fields(config));
@@ -148,6 +205,24 @@ pub(super) fn check_metadata_columns(
     Ok(())
 }
 
+/// Those of the `fields` in which a matched row of the `file` has a value. They are in `columns`.
+fn filled_fields(
+    file: &OldFile,
+    columns: Schema,
+    fields: &[FieldPath],
+) -> Result<Vec<FieldPath>, EncodeError> {
+    let mut filled = BTreeSet::new();
+    for batch in file.rows(RowSubset::Matched, Arc::new(columns))? {
+        let batch = batch?;
+        for path in fields {
+            if values_at(&batch, path)?.iter().any(|it| !it.is_empty()) {
+                filled.insert(path.clone());
+            }
+        }
+    }
+    Ok(Vec::from_iter(filled))
+}
+
 /// The fields that belong to Runi. A managed table without a record was handed over as a whole.
 fn own_fields(config: &TableConfiguration) -> BTreeSet<FieldPath> {
     match config.metadata().configuration().get(OWN_FIELDS) {
@@ -168,11 +243,16 @@ fn field_paths(columns: &StructType) -> BTreeSet<FieldPath> {
     let mut paths = BTreeSet::new();
     for column in columns.fields() {
         let name = column.name();
-        if name != LOAD_COLUMN && !MetadataColumn::is_reserved(name) {
+        if !is_metadata_column(name) {
             add_paths(vec![name.clone()], column.data_type(), &mut paths);
         }
     }
     paths
+}
+
+/// Whether the column describes the load of a row, so that its value is outdated after an update.
+fn is_metadata_column(name: &str) -> bool {
+    name == LOAD_COLUMN || MetadataColumn::is_reserved(name)
 }
 
 fn add_paths(path: FieldPath, ty: &DataType, paths: &mut BTreeSet<FieldPath>) {

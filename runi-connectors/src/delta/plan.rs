@@ -357,6 +357,7 @@ impl StagedTable {
         }
 
         let interval = match replaced {
+            // These rows are only found in Runi's own files, which have no values of other tools.
             ReplacedRows::LastLoad { load, rows } => {
                 let removal = self
                     .table
@@ -373,7 +374,10 @@ impl StagedTable {
                 }
                 None
             }
-            ReplacedRows::Interval(load) => Some(load),
+            ReplacedRows::Interval(load) => {
+                self.table.check_reload(state, load)?;
+                Some(load)
+            }
             ReplacedRows::None | ReplacedRows::All => None,
         };
         self.replace(state, interval, hashed)

@@ -10,6 +10,7 @@ use super::log::{earlier_version, io_error, wrapped};
 use super::references::path_in_table;
 use super::state::state_of;
 use super::{mapping, protocol, time_travel};
+use crate::common::confined::confined_file;
 use crate::object::{ObjectStores, table_file};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::ipc::reader::StreamReader;
@@ -499,7 +500,7 @@ fn has_only_hidden_entries(directory: &Path) -> std::io::Result<bool> {
     Ok(true)
 }
 
-/// A file of the log. It must be inside the directory of the table.
+/// A file of the log. It must be a regular file inside the directory of the table.
 fn data_file(
     stores: &ObjectStores,
     spec: &SourceSpec<'_>,
@@ -516,7 +517,14 @@ fn data_file(
     };
     match runi_io::path::remote_address(root) {
         Some(address) => table_file(stores, address, &relative, bytes),
-        None => runi_io::source::local::data_file(spec, root.join(relative)),
+        None => {
+            let rejected = |why: String| {
+                spec.bad_input(display_name, format!("refers to an invalid file: {why}"))
+            };
+            let file =
+                confined_file(root, &relative).map_err(|error| error.into_storage(rejected))?;
+            runi_io::source::local::data_file(spec, file)
+        }
     }
 }
 

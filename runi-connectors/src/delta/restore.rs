@@ -168,17 +168,17 @@ async fn check_files(table: &DeltaTable, files: &[Add], version: u64) -> Result<
     Ok(())
 }
 
-/// The IDs of the runs that have committed these versions.
+/// The IDs of the runs that have committed these versions, as far as the log still has them. They
+/// are only reported: erasures and masks are recorded in the state, which outlives the log.
 async fn undone_runs(
     table: &DeltaTable,
     versions: impl Iterator<Item = u64>,
 ) -> DeltaResult<Vec<String>> {
     let mut runs = Vec::new();
     for version in versions {
-        let entry = table.log_store().read_commit_entry(version).await?;
-        let entry = entry.ok_or_else(|| {
-            DeltaTableError::generic(format!("its log does not have version {version}"))
-        })?;
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+            continue;
+        };
         for action in actions(&entry, version)? {
             let run = action.pointer("/commitInfo/runi.run");
             runs.extend(run.and_then(Value::as_str).map(str::to_owned));

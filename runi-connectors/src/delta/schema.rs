@@ -1,6 +1,7 @@
 //! Schema evolution: the columns of a table after a commit.
 
 use super::error::IncompatibleTable;
+use super::nested::nested_fields;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::kernel::{ArrayType, DataType, MapType, StructField, StructType};
 
@@ -57,6 +58,49 @@ pub(super) fn changed(
     StructType::try_new(fields)
         .map(Some)
         .map_err(|error| IncompatibleTable::InvalidSchema(error.to_string()))
+}
+
+/// Rejects a column or a nested field that the table has in another letter case. For Delta, both
+/// are the same field, so it cannot be added.
+pub(super) fn check_spelling(
+    ours: &StructType,
+    table: &StructType,
+) -> Result<(), IncompatibleTable> {
+    let (ours, table) = (
+        Vec::from_iter(ours.fields()),
+        Vec::from_iter(table.fields()),
+    );
+    check_field_spelling("", &ours, &table)
+}
+
+/// `parent` is the prefix of the fields' dotted paths.
+fn check_field_spelling(
+    parent: &str,
+    ours: &[&StructField],
+    table: &[&StructField],
+) -> Result<(), IncompatibleTable> {
+    for field in ours {
+        let name = field.name();
+        let in_any_case = || {
+            let lowercase = name.to_lowercase();
+            let mut fields = table.iter();
+            fields.find(|stored| stored.name().to_lowercase() == lowercase)
+        };
+
+        if let Some(stored) = table.iter().find(|stored| stored.name() == name) {
+            check_field_spelling(
+                &format!("{parent}{name}."),
+                &nested_fields(field.data_type()),
+                &nested_fields(stored.data_type()),
+            )?;
+        } else if let Some(stored) = in_any_case() {
+            return Err(IncompatibleTable::OtherSpelling {
+                ours: format!("{parent}{name}"),
+                stored: format!("{parent}{}", stored.name()),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn check_required(ours: &StructType, table: &StructType) -> Result<(), IncompatibleTable> {
@@ -138,7 +182,11 @@ fn combined(
     if differences.is_empty() {
         return Ok(fields);
     }
-    Err(IncompatibleTable::Columns { differences })
+    Err(if evolution.is_managed {
+        IncompatibleTable::Columns { differences }
+    } else {
+        IncompatibleTable::UnmanagedColumns { differences }
+    })
 }
 
 /// The type that can hold the values of both the sink and the table, if they only differ in the

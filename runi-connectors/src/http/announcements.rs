@@ -1,6 +1,6 @@
 //! What the responses say about the other pages: whether one follows, and how much there is.
 
-use super::envelope::{Envelope, Total, TotalUnit};
+use super::envelope::{Envelope, Total, TotalUnit, normalized};
 use runi_http::next_link;
 use runi_model::ir::{MoreFlag, PageHint};
 use std::collections::BTreeMap;
@@ -13,6 +13,15 @@ const TOTAL_HEADERS: [(&str, TotalUnit); 6] = [
     ("X-WP-Total", TotalUnit::Records),
     ("X-Total-Pages", TotalUnit::Pages),
     ("X-WP-TotalPages", TotalUnit::Pages),
+];
+
+/// The headers that lead to the next page, in lower case, without punctuation and the prefix `X-`.
+const NEXT_PAGE_HEADERS: [&str; 5] = [
+    "continuationtoken",
+    "nextcursor",
+    "nextpage",
+    "nextpagetoken",
+    "nexttoken",
 ];
 
 /// What one response says about the next page. The two fields can contradict each other.
@@ -36,6 +45,7 @@ impl NextPageSigns {
             PageHint::Detect => Self {
                 announced_by: next_link(headers)
                     .map(|_| "Link".to_owned())
+                    .or_else(|| next_page_header(headers).filter(|_| is_first_page))
                     .or_else(|| envelope?.sign_of_next_page(is_first_page)),
                 has_more: envelope.and_then(|it| it.has_more()),
             },
@@ -64,6 +74,17 @@ pub(super) struct Totals<'a> {
     responses: u64,
     /// The responses without the empty ones at the end, which may stand for missing pages.
     pages: u64,
+    pages_with_records: u64,
+    /// The fewest records in a page that is not empty.
+    smallest_page: Option<usize>,
+    /// Whether the latest page with records had fewer than each earlier one.
+    is_last_page_short: bool,
+    /// Whether a response has declared its total to be a lower bound.
+    is_capped: bool,
+    /// The name of a total that fell before it was reached.
+    fallen: Option<String>,
+    /// The name of a total that rose.
+    risen: Option<String>,
 }
 
 impl<'a> Totals<'a> {
@@ -80,6 +101,12 @@ impl<'a> Totals<'a> {
             records: Some(0),
             responses: 0,
             pages: 0,
+            pages_with_records: 0,
+            smallest_page: None,
+            is_last_page_short: false,
+            is_capped: false,
+            fallen: None,
+            risen: None,
         }
     }
 
@@ -91,10 +118,17 @@ impl<'a> Totals<'a> {
         is_empty: bool,
     ) {
         let totals = self.find(headers, envelope);
+        self.note_changes(&totals);
+        self.is_capped |= envelope.is_some_and(Envelope::has_capped_total);
 
         if !is_empty {
+            self.pages_with_records += 1;
             let count = envelope.and_then(|it| it.record_count().or(it.records().map(<[_]>::len)));
             self.records = self.records.zip(count).map(|(sum, it)| sum + it as u64);
+
+            let sizes = count.zip(self.smallest_page);
+            self.is_last_page_short = sizes.is_some_and(|(own, smallest)| own < smallest);
+            self.smallest_page = self.smallest_page.into_iter().chain(count).min();
         }
 
         self.responses += 1;
@@ -105,6 +139,29 @@ impl<'a> Totals<'a> {
         for total in totals {
             self.announced.insert(total.name.clone(), total);
         }
+    }
+
+    /// Compares the totals of a response with the earlier ones, before its records are counted.
+    fn note_changes(&mut self, totals: &[Total]) {
+        for total in totals.iter().filter(|it| !it.is_unrelated) {
+            let Some(earlier) = self.binding().find(|it| it.name == total.name) else {
+                continue;
+            };
+
+            if total.value > earlier.value {
+                self.risen = Some(total.name.clone());
+            } else if total.value < earlier.value && self.is_unmet(earlier) {
+                self.fallen = Some(total.name.clone());
+            }
+        }
+    }
+
+    pub(super) fn fallen(&self) -> Option<&str> {
+        self.fallen.as_deref()
+    }
+
+    pub(super) fn risen(&self) -> Option<&str> {
+        self.risen.as_deref()
     }
 
     fn find(&self, headers: &HeaderMap, envelope: Option<&Envelope<'_>>) -> Vec<Total> {
@@ -153,8 +210,38 @@ impl<'a> Totals<'a> {
 
     /// The name of a total that is greater than what has arrived.
     pub(super) fn unmet(&self) -> Option<&str> {
-        let is_unmet = |total: &&Total| self.reached(total.unit).is_some_and(|it| total.value > it);
-        self.binding().find(is_unmet).map(|it| it.name.as_str())
+        let total = self.binding().find(|it| self.is_unmet(it))?;
+        Some(total.name.as_str())
+    }
+
+    fn is_unmet(&self, total: &Total) -> bool {
+        self.reached(total.unit).is_some_and(|it| total.value > it)
+    }
+
+    /// Whether exactly as much has arrived as a total announced, and no other total is unmet.
+    pub(super) fn are_fulfilled(&self) -> bool {
+        let is_proof = |total: &Total| {
+            // A name such as `count` may describe one page, unless it equals the sum of several.
+            let is_sum = total.unit == TotalUnit::Records && self.pages_with_records > 1;
+            let describes_all = !total.is_unrelated && (total.ambiguity.is_none() || is_sum);
+            describes_all && self.reached(total.unit) == Some(total.value)
+        };
+        self.unmet().is_none() && self.binding().any(is_proof)
+    }
+
+    /// Whether the totals explain why the next page is rejected or repeated. An API that limits
+    /// its results may limit its total too, so a fulfilled total needs a second sign.
+    pub(super) fn mark_end(&self) -> bool {
+        let counts_pages = |total: &Total| {
+            total.unit == TotalUnit::Pages
+                && !total.is_unrelated
+                && self.reached(total.unit) == Some(total.value)
+        };
+        let is_confirmed = self.is_last_page_short
+            || matches!(self.hint, PageHint::Named(_))
+            || self.binding().any(counts_pages);
+
+        self.are_fulfilled() && is_confirmed && !self.is_capped
     }
 
     fn reached(&self, unit: TotalUnit) -> Option<u64> {
@@ -174,6 +261,22 @@ impl<'a> Totals<'a> {
             (!total.is_unrelated || self.responses == 1) && !self.announced.values().any(is_better)
         })
     }
+}
+
+/// The name of a header such as `X-Next-Page` that has a value.
+fn next_page_header(headers: &HeaderMap) -> Option<String> {
+    let name = headers.keys().map(|name| name.as_str()).find(|name| {
+        NEXT_PAGE_HEADERS.contains(&normalized(name.trim_start_matches("x-")).as_str())
+            && header_token(headers, name).is_some()
+    })?;
+    Some(name.to_owned())
+}
+
+/// The URL or the cursor in a header. `None` for the values with which APIs mark their last page.
+pub(super) fn header_token(headers: &HeaderMap, name: &str) -> Option<String> {
+    let value = String::from_utf8_lossy(headers.get(name)?.as_bytes());
+    let text = value.trim();
+    (!matches!(text, "" | "null" | "0")).then(|| text.to_owned())
 }
 
 fn header_total(headers: &HeaderMap, name: &str) -> Option<u64> {

@@ -1,22 +1,26 @@
 //! Sends the requests of one source, with its secrets, redirects and retries.
 
 use super::pagination::with_parameter;
+use super::spool::ResponseSpool;
+use chrono::{DateTime, Utc};
 use runi_http::{AttemptError, ClientBuilder, RetryPolicy, retry_after};
 use runi_io::source::SourceSpec;
 use runi_io::{RETRY_HINT, StorageError};
 use runi_model::ir::HttpRequest;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use ureq::Body;
-use ureq::http::header::{LOCATION, RETRY_AFTER};
+use ureq::http::header::{DATE, LOCATION, RETRY_AFTER};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
-use url::Url;
+use url::{Origin, Url};
 
 const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(7);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
+/// The Unix times from 2001 to 2286. Some APIs send milliseconds or a duration instead.
+const EPOCH_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 const MAX_REDIRECTS: usize = 10;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,6 +35,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub(super) enum RequestError {
     #[error("the server responded with {0}; {advice}", advice = advice(*.0))]
     Status(StatusCode),
+    #[error("the server responded with {0} because of its rate limit; {RETRY_HINT}")]
+    Throttled(StatusCode),
     #[error("the server asks to wait {} s before the next request; run again after that", .0.as_secs())]
     RateLimited(Duration),
     #[error("the server's redirects do not end, or lead from HTTPS to HTTP; check the address")]
@@ -46,7 +52,7 @@ pub(super) enum RequestError {
 fn advice(status: StatusCode) -> &'static str {
     match status.as_u16() {
         401 | 403 => "check the secret in `headers=`, and whether it has expired",
-        408 | 429 | 500.. => RETRY_HINT,
+        408 | 500.. => RETRY_HINT,
         _ => "check the address, its query and the pagination arguments",
     }
 }
@@ -56,6 +62,11 @@ pub(super) struct ApiResponse {
     /// The address after all redirects.
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
+    /// Whether the server may have processed an earlier attempt, whose response was lost.
+    pub(super) follows_lost_response: bool,
+    /// The origin that receives secrets, if another server has sent or chosen this response. Its
+    /// links must not lead there.
+    pub(super) forbidden_origin: Option<Origin>,
 }
 
 pub(super) struct ApiClient<'a> {
@@ -64,6 +75,7 @@ pub(super) struct ApiClient<'a> {
     first_url: Url,
     headers: HeaderMap,
     secret_parameters: Vec<(String, String)>,
+    has_secrets: bool,
     interrupt: &'a AtomicBool,
 }
 
@@ -92,8 +104,10 @@ impl<'a> ApiClient<'a> {
             }
         }
 
+        let mut has_secrets = !secret_parameters.is_empty();
         let mut headers = HeaderMap::new();
         for (name, value) in &request.headers {
+            has_secrets |= HttpRequest::split_secret(value).1.is_some();
             let header = HeaderName::try_from(name).ok();
             let Some((name, value)) = header.zip(HeaderValue::try_from(resolved(value)?).ok())
             else {
@@ -113,6 +127,7 @@ impl<'a> ApiClient<'a> {
             first_url,
             headers,
             secret_parameters,
+            has_secrets,
             interrupt: spec.interrupt,
         })
     }
@@ -121,17 +136,29 @@ impl<'a> ApiClient<'a> {
         &self.first_url
     }
 
-    /// Appends the body of a successful response to `file`.
-    pub(super) fn get(&self, url: &Url, file: &mut File) -> Result<ApiResponse, RequestError> {
-        let start = file.stream_position()?;
+    /// Appends the body of a successful response to `spool`.
+    pub(super) fn get(
+        &self,
+        url: &Url,
+        spool: &mut ResponseSpool,
+    ) -> Result<ApiResponse, RequestError> {
+        let start = spool.size();
         let mut backoff = RETRY.backoff();
+        let mut follows_lost_response = false;
 
         loop {
-            let (error, retry_after) = match self.attempt(url.clone(), file) {
-                Ok(response) => return Ok(response),
+            let (error, retry_after) = match self.attempt(url.clone(), spool) {
+                Ok(response) => {
+                    return Ok(ApiResponse {
+                        follows_lost_response,
+                        ..response
+                    });
+                }
                 Err(AttemptError::Permanent(error)) => return Err(error),
                 Err(AttemptError::Transient { error, retry_after }) => (error, retry_after),
             };
+            follows_lost_response |= !matches!(error, RequestError::Throttled(_));
+
             if retry_after > MAX_RETRY_AFTER {
                 return Err(RequestError::RateLimited(retry_after));
             }
@@ -141,44 +168,47 @@ impl<'a> ApiClient<'a> {
 
             tracing::info!(%error, "retrying in {:?}", delay.max(retry_after));
             self.sleep(delay.max(retry_after))?;
-            file.set_len(start)?;
-            file.seek(SeekFrom::Start(start))?;
+            spool.truncate(start);
         }
     }
 
     fn attempt(
         &self,
         mut url: Url,
-        file: &mut File,
+        spool: &mut ResponseSpool,
     ) -> Result<ApiResponse, AttemptError<RequestError>> {
+        let origin = self.first_url.origin();
+        let mut withholds_secrets = false;
+
         for _ in 0..=MAX_REDIRECTS {
-            let (head, body) = self.send(&url)?.into_parts();
+            // Another server must not choose the address of a request that has the secrets.
+            let is_own = url.origin() == origin;
+            withholds_secrets |= self.has_secrets && !is_own;
+
+            let (head, body) = self.send(&url, is_own && !withholds_secrets)?.into_parts();
             match head.status.as_u16() {
                 200 | 203 | 204 => {
-                    self.store(body, file)?;
-                    let headers = head.headers;
-                    return Ok(ApiResponse { url, headers });
-                }
-                301..=303 | 307 | 308 => url = redirect(&url, &head.headers)?,
-                code => {
-                    let error = RequestError::Status(head.status);
-                    // GitHub reports its rate limits with 403.
-                    let is_transient =
-                        matches!(code, 408 | 429 | 500..) || head.headers.contains_key(RETRY_AFTER);
-                    let retry_after = retry_after(&head.headers);
-                    return Err(match is_transient {
-                        true => AttemptError::Transient { error, retry_after },
-                        false => error.into(),
+                    self.store(body, spool)?;
+                    return Ok(ApiResponse {
+                        url,
+                        headers: head.headers,
+                        follows_lost_response: false,
+                        forbidden_origin: withholds_secrets.then_some(origin),
                     });
                 }
+                301..=303 | 307 | 308 => url = redirect(&url, &head.headers)?,
+                _ => return Err(status_error(head.status, &head.headers)),
             }
         }
         Err(RequestError::Redirect.into())
     }
 
-    fn send(&self, url: &Url) -> Result<Response<Body>, AttemptError<RequestError>> {
-        let is_trusted = url.origin() == self.first_url.origin();
-
+    /// Only a trusted request has the headers and the secret parameters.
+    fn send(
+        &self,
+        url: &Url,
+        is_trusted: bool,
+    ) -> Result<Response<Body>, AttemptError<RequestError>> {
         let mut url = url.clone();
         for (name, value) in self.secret_parameters.iter().filter(|_| is_trusted) {
             url = with_parameter(&url, name, value);
@@ -200,7 +230,11 @@ impl<'a> ApiClient<'a> {
         })
     }
 
-    fn store(&self, body: Body, file: &mut File) -> Result<(), AttemptError<RequestError>> {
+    fn store(
+        &self,
+        body: Body,
+        spool: &mut ResponseSpool,
+    ) -> Result<(), AttemptError<RequestError>> {
         let mut body = body.into_reader();
 
         loop {
@@ -214,7 +248,7 @@ impl<'a> ApiClient<'a> {
                 AttemptError::transient(RequestError::Transport(message))
             })?;
 
-            file.write_all(&chunk).map_err(RequestError::Disk)?;
+            spool.append(&chunk).map_err(RequestError::Disk)?;
             if (chunk.len() as u64) < CHUNK_BYTES {
                 return Ok(());
             }
@@ -263,6 +297,45 @@ impl<'a> ApiClient<'a> {
         }
         Ok(())
     }
+}
+
+fn status_error(status: StatusCode, headers: &HeaderMap) -> AttemptError<RequestError> {
+    let code = status.as_u16();
+    let has_retry_after = headers.contains_key(RETRY_AFTER);
+    // GitHub reports its rate limits with 403.
+    let is_quota_used =
+        matches!(code, 403 | 429) && header_number(headers, "x-ratelimit-remaining") == Some(0);
+
+    let error = if code == 429 || (code == 403 && (has_retry_after || is_quota_used)) {
+        RequestError::Throttled(status)
+    } else if matches!(code, 408 | 500..) || has_retry_after {
+        RequestError::Status(status)
+    } else {
+        return RequestError::Status(status).into();
+    };
+
+    let retry_after = if is_quota_used && !has_retry_after {
+        time_until_reset(headers).unwrap_or_default()
+    } else {
+        retry_after(headers)
+    };
+    AttemptError::Transient { error, retry_after }
+}
+
+/// The time until `x-ratelimit-reset`, by the server's clock if it sends a `Date`.
+fn time_until_reset(headers: &HeaderMap) -> Option<Duration> {
+    let reset =
+        header_number(headers, "x-ratelimit-reset").filter(|it| EPOCH_SECONDS.contains(it))?;
+    let now = headers
+        .get(DATE)
+        .and_then(|date| DateTime::parse_from_rfc2822(date.to_str().ok()?).ok())
+        .map_or_else(|| Utc::now().timestamp(), |date| date.timestamp());
+
+    u64::try_from(reset - now).ok().map(Duration::from_secs)
+}
+
+fn header_number(headers: &HeaderMap, name: &str) -> Option<i64> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
 fn redirect(from: &Url, headers: &HeaderMap) -> Result<Url, RequestError> {

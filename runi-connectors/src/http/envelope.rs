@@ -1,5 +1,6 @@
 //! The JSON around the records of a page.
 
+use runi_model::contract::Contract;
 use serde_json::Value;
 
 /// How deep below the top level an envelope is searched.
@@ -102,7 +103,7 @@ impl EnvelopeValue<'_> {
     }
 }
 
-fn normalized(key: &str) -> String {
+pub(super) fn normalized(key: &str) -> String {
     let letters = key.chars().filter(char::is_ascii_alphanumeric);
     letters.map(|letter| letter.to_ascii_lowercase()).collect()
 }
@@ -185,6 +186,24 @@ impl<'a> Envelope<'a> {
 
         let mut others = self.keys().filter(|key| Some(*key) != self.root.first());
         others.any(is_failure)
+    }
+
+    /// Whether a response without a root has a field such as `error`, and no value for `contract`.
+    pub(super) fn is_error_instead_of(&self, contract: &Contract) -> bool {
+        let fields = contract.fields.iter().map(|field| field.name.as_str());
+        let old_names = contract.renamed.iter().map(|rule| rule.from.as_str());
+        let mut values = fields
+            .chain(old_names)
+            .filter_map(|name| self.document.get(name));
+
+        self.root.is_empty() && self.has_error_field() && values.all(Value::is_null)
+    }
+
+    /// Whether a total is only a lower bound, which Elasticsearch marks with `"relation": "gte"`.
+    pub(super) fn has_capped_total(&self) -> bool {
+        let is_lower_bound =
+            |it: &EnvelopeValue<'_>| it.is_named(&["relation"]) && it.value.as_str() == Some("gte");
+        self.values().iter().any(is_lower_bound)
     }
 
     /// What flags such as `has_more` say. Any flag can announce a page, but only one that describes

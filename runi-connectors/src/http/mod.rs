@@ -5,11 +5,12 @@ mod announcements;
 mod client;
 mod envelope;
 mod pagination;
+mod spool;
 
 use crate::SecretResolver;
 use crate::common::connections::InUse;
 use client::{ApiClient, RequestError};
-use pagination::{PageError, Paginator, Step};
+use pagination::{Disruption, PageError, Paginator, Step};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, drain};
 use runi_io::secret::{SecretOrigins, password};
@@ -19,9 +20,9 @@ use runi_io::temp::TempDirectory;
 use runi_model::diagnostics::shapes::UNREAD_PAGE;
 use runi_model::ir::{Compression, DataLocation, HttpRequest, StorageFormat};
 use runi_model::lock;
+use spool::ResponseSpool;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Seek, Write};
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +31,8 @@ use ureq::http::StatusCode;
 
 /// Larger responses are not searched for a next page.
 const MAX_PARSED_BYTES: u64 = 64 << 20;
+/// How often a run starts a download, if it is disrupted each time.
+const MAX_DOWNLOADS: u32 = 3;
 
 struct HttpConnector {
     root: PathBuf,
@@ -38,13 +41,18 @@ struct HttpConnector {
     downloads: InUse<[String; 3], Download>,
 }
 
-/// The bodies of all pages, in an unnamed file.
+/// The bodies of all pages.
 struct Download {
-    file: File,
+    spool: ResponseSpool,
     pages: Vec<Range<u64>>,
     /// Whether the records are the items of a top-level JSON array.
     is_array: bool,
     _directory: TempDirectory,
+}
+
+enum DownloadOutcome {
+    Complete(Arc<Download>),
+    Disrupted(Disruption),
 }
 
 pub(crate) fn connector(root: PathBuf, secrets: SecretResolver) -> Connector {
@@ -96,6 +104,30 @@ impl HttpConnector {
         spec: &SourceSpec<'_>,
         request: &HttpRequest,
     ) -> Result<Arc<Download>, StorageError> {
+        let client = ApiClient::new(spec, request, |reference| self.secret(reference))?;
+        let mut downloads = 1;
+
+        loop {
+            match self.download_once(spec, request, &client)? {
+                DownloadOutcome::Complete(download) => return Ok(download),
+                DownloadOutcome::Disrupted(cause) if downloads < MAX_DOWNLOADS => {
+                    tracing::info!(%cause, "restarting the download");
+                    downloads += 1;
+                }
+                DownloadOutcome::Disrupted(cause) => {
+                    let address = spec.location.path.as_str();
+                    return Err(StorageError::io("read", address)(io::Error::other(cause)));
+                }
+            }
+        }
+    }
+
+    fn download_once(
+        &self,
+        spec: &SourceSpec<'_>,
+        request: &HttpRequest,
+        client: &ApiClient<'_>,
+    ) -> Result<DownloadOutcome, StorageError> {
         let address = spec.location.path.as_str();
         let io_error = |error| StorageError::io("read", address)(error);
         let page_error = |error: PageError| StorageError::BadShape {
@@ -105,19 +137,19 @@ impl HttpConnector {
             message: error.to_string(),
         };
 
-        let client = ApiClient::new(spec, request, |reference| self.secret(reference))?;
         let directory = TempDirectory::create(&self.root)?;
-        let mut file = tempfile::tempfile_in(directory.path()).map_err(io_error)?;
+        let mut spool = ResponseSpool::create_in(directory.path())?;
         let is_json = is_plain_json(spec);
 
         let root = spec.location.shape.root.as_deref().unwrap_or_default();
-        let mut paginator = Paginator::new(request, root, client.first_url().clone());
+        let first_url = client.first_url().clone();
+        let mut paginator = Paginator::new(request, root, spec.contract, first_url);
         let mut pages: Vec<Range<u64>> = Vec::new();
         let mut next = Some(client.first_url().clone());
 
         while let Some(url) = next {
-            let start = file.stream_position().map_err(io_error)?;
-            let response = match client.get(&url, &mut file) {
+            let start = spool.size();
+            let response = match client.get(&url, &mut spool) {
                 Ok(response) => response,
                 Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
@@ -129,30 +161,45 @@ impl HttpConnector {
                     return Err(io_error(io::Error::other(message)));
                 }
             };
-            let range = start..file.stream_position().map_err(io_error)?;
+            let range = start..spool.size();
 
-            let body = read_body(&file, &range).map_err(io_error)?;
+            let body = read_body(&spool, &range).map_err(io_error)?;
             let step = paginator.advance(&response, body.as_deref(), is_json);
             next = match step.map_err(page_error)? {
                 Step::Next(url) => Some(url),
                 Step::End => None,
                 Step::PastEnd => break,
+                // If the first address is itself a scroll cursor, a restart would not rewind it.
+                Step::Disrupted(cause) if url == *client.first_url() => {
+                    return Err(io_error(io::Error::other(cause)));
+                }
+                Step::Disrupted(cause) => return Ok(DownloadOutcome::Disrupted(cause)),
             };
             pages.push(range);
-            file.write_all(b"\n").map_err(io_error)?;
+            spool.append(b"\n").map_err(io_error)?;
         }
 
         let download = Arc::new(Download {
-            file,
+            spool,
             pages,
             is_array: paginator.has_arrays(),
             _directory: directory,
         });
 
+        let doubtful_next = paginator.doubtful_next();
         let needs_count = paginator.needs_record_count();
         let records = needs_count.then(|| count_records(&download, spec));
         paginator.finish(records.transpose()?).map_err(page_error)?;
-        Ok(download)
+
+        if let Some(name) = doubtful_next {
+            tracing::warn!(
+                target: "runi::sources",
+                "source `{}`: the response has no field or header `{name}`, so only one page was \
+                 read; if there are more, check `next=`",
+                spec.name
+            );
+        }
+        Ok(DownloadOutcome::Complete(download))
     }
 
     fn secret(&self, reference: &str) -> Result<String, StorageError> {
@@ -207,14 +254,13 @@ fn is_plain_json(spec: &SourceSpec<'_>) -> bool {
 }
 
 /// `None` if the body is too large.
-fn read_body(mut file: &File, range: &Range<u64>) -> io::Result<Option<Vec<u8>>> {
+fn read_body(spool: &ResponseSpool, range: &Range<u64>) -> io::Result<Option<Vec<u8>>> {
     if range.end - range.start > MAX_PARSED_BYTES {
         return Ok(None);
     }
 
-    let mut body = Vec::new();
-    file.seek(io::SeekFrom::Start(range.start))?;
-    io::Read::read_to_end(&mut file, &mut body)?;
+    let mut body = vec![0; (range.end - range.start) as usize];
+    spool.read_exact_at(&mut body, range.start)?;
     Ok(Some(body))
 }
 
@@ -255,6 +301,7 @@ impl ReadAt for PageContent {
             .saturating_sub(start)
             .min(buffer.len() as u64);
         let (buffer, _) = buffer.split_at_mut(length as usize);
-        self.download.file.read_at(buffer, start)
+        self.download.spool.read_exact_at(buffer, start)?;
+        Ok(buffer.len())
     }
 }

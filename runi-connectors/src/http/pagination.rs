@@ -3,17 +3,19 @@
 //! Only the arguments of the source end a download while pages still bring new records. Flags,
 //! links and totals that are detected by their names only judge the end. It is an error if a page
 //! or a total was announced and has not arrived. A next page that is rejected, repeated or
-//! endlessly empty is an error too, unless a flag had marked the last page. `more=` and `total=`
-//! replace the detection.
+//! endlessly empty is an error too, unless a flag or a total had marked the last page. `more=` and
+//! `total=` replace the detection.
 
-use super::announcements::{NextPageSigns, Totals};
+use super::announcements::{NextPageSigns, Totals, header_token};
 use super::client::ApiResponse;
 use super::envelope::{Envelope, token};
 use runi_http::next_link;
+use runi_io::RETRY_HINT;
+use runi_model::contract::Contract;
 use runi_model::ir::{HttpRequest, PageHint, Pagination};
 use serde_json::Value;
 use std::collections::HashSet;
-use ureq::http::StatusCode;
+use ureq::http::{HeaderMap, StatusCode};
 use url::Url;
 
 const MAX_PAGES: u64 = 1_000_000;
@@ -63,9 +65,29 @@ pub(super) enum PageError {
     )]
     ForeignUrl,
     #[error(
+        "redirects to another server, whose next link would be requested with the secrets; \
+         describe the pagination with `cursor=`, `page=` or `offset=`"
+    )]
+    LinkToSecrets,
+    #[error(
         "has no string or 64-bit integer at `{0}`; let `next=` lead to the URL or the cursor itself"
     )]
     NotAToken(String),
+}
+
+/// Why the pages so far may have a gap or an overlap, which a new download can avoid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Disruption {
+    #[error(
+        "the response for page {0} was lost, and the scroll cursor may have moved past it; \
+         {RETRY_HINT}"
+    )]
+    LostPage(u64),
+    #[error(
+        "`{0}` changed during the download, so records may have moved between pages; \
+         {RETRY_HINT}; to accept skipped and repeated records, write `total=none`"
+    )]
+    Shifted(String),
 }
 
 /// What follows from a response.
@@ -74,17 +96,24 @@ pub(super) enum Step {
     End,
     /// The previous page was the last one, and this response must be discarded.
     PastEnd,
+    /// All pages must be discarded.
+    Disrupted(Disruption),
 }
 
 pub(super) struct Paginator<'a> {
     request: &'a HttpRequest,
     root: &'a [String],
+    contract: Option<&'a Contract>,
     /// The address of the latest request.
     current: Url,
+    /// Whether an earlier page had the same address, as with a scroll cursor.
+    is_address_reused: bool,
     pages: u64,
     empty_pages: u64,
     /// The hashes of the earlier addresses, and of the records of the earlier pages.
     seen: HashSet<blake3::Hash>,
+    /// The hash of the last record of each earlier page, with `page=` or `offset=`.
+    last_records: HashSet<blake3::Hash>,
     /// The top-level keys of the earlier pages.
     known_keys: HashSet<String>,
     /// The name of the header or field that announced a page which has not arrived.
@@ -93,6 +122,8 @@ pub(super) struct Paginator<'a> {
     is_marked_last: bool,
     /// Whether records have followed such a flag, which therefore means something else.
     is_flag_refuted: bool,
+    /// The name in `next=`, if the first page has records but no such field or header.
+    absent_next: Option<String>,
     totals: Totals<'a>,
     /// Whether a page had the root, so that one without it has omitted an empty array.
     has_root: bool,
@@ -100,7 +131,12 @@ pub(super) struct Paginator<'a> {
 }
 
 impl<'a> Paginator<'a> {
-    pub(super) fn new(request: &'a HttpRequest, root: &'a [String], first: Url) -> Self {
+    pub(super) fn new(
+        request: &'a HttpRequest,
+        root: &'a [String],
+        contract: Option<&'a Contract>,
+        first: Url,
+    ) -> Self {
         let (skipped_records, skipped_pages) = match &request.pagination {
             Pagination::Offset(name) => (Some(number_in(&first, name)), 0),
             Pagination::PageNumber(name) => {
@@ -113,14 +149,18 @@ impl<'a> Paginator<'a> {
         Self {
             request,
             root,
+            contract,
             seen: HashSet::from([blake3::hash(first.as_str().as_bytes())]),
+            last_records: HashSet::new(),
             current: first,
+            is_address_reused: false,
             pages: 0,
             empty_pages: 0,
             known_keys: HashSet::new(),
             announced_by: None,
             is_marked_last: false,
             is_flag_refuted: false,
+            absent_next: None,
             totals: Totals::new(&request.total, skipped_records, skipped_pages),
             has_root: false,
             has_arrays: false,
@@ -132,13 +172,25 @@ impl<'a> Paginator<'a> {
         self.has_arrays
     }
 
+    /// The name in `next=`, if no response had it and nothing else shows that the download is
+    /// complete. Many APIs omit it from their last page, but it may also be misspelled.
+    pub(super) fn doubtful_next(&self) -> Option<String> {
+        let is_confirmed = self.is_marked_last || self.totals.are_fulfilled();
+        self.absent_next.clone().filter(|_| !is_confirmed)
+    }
+
+    /// Whether a flag or the totals say that no more records follow.
+    fn is_complete(&self) -> bool {
+        self.is_marked_last || (self.announced_by.is_none() && self.totals.mark_end())
+    }
+
     /// Takes the error status of a later page, and returns whether there is no such page.
     /// [`Self::finish`] decides whether there should have been one.
     pub(super) fn ends_with(&mut self, status: StatusCode) -> bool {
         self.pages += 1;
 
         // Other statuses, such as 401 or 503, say nothing about the page.
-        if self.is_marked_last && matches!(status.as_u16(), 400 | 404 | 410 | 416 | 422) {
+        if self.is_complete() && matches!(status.as_u16(), 400 | 404 | 410 | 416 | 422) {
             self.announced_by = None;
             return true;
         }
@@ -187,7 +239,7 @@ impl<'a> Paginator<'a> {
         if let Some(content) = content.as_deref().or(body).filter(|_| !is_empty)
             && !self.seen.insert(blake3::hash(content))
         {
-            if !self.is_marked_last {
+            if !self.is_complete() {
                 return Err(PageError::Loop(self.pages));
             }
             self.announced_by = None;
@@ -199,11 +251,21 @@ impl<'a> Paginator<'a> {
         self.totals.add_page(&response.headers, envelope, is_empty);
         if is_first && !is_empty {
             self.check_named_hints(&signs)?;
+            self.absent_next = self.find_absent_next(&response.headers, envelope);
+        }
+
+        let next = self.next_url(response, envelope, signs.announced_by.is_some());
+        let target = next.as_ref().ok().and_then(Option::as_ref);
+        if response.follows_lost_response && self.may_scroll(target, is_empty) {
+            return Ok(Step::Disrupted(Disruption::LostPage(self.pages)));
+        }
+        if let Some(total) = self.find_shift(records.unwrap_or_default()) {
+            return Ok(Step::Disrupted(Disruption::Shifted(total)));
         }
 
         let next = match (&self.request.more, signs.has_more) {
             (PageHint::Named(_), Some(false)) => None,
-            _ => self.next_url(response, envelope, signs.announced_by.is_some())?,
+            _ => next?,
         };
         if next.is_none() && is_first && envelope.is_none() && !self.root.is_empty() {
             return Err(PageError::NotJson(self.pages));
@@ -211,10 +273,53 @@ impl<'a> Paginator<'a> {
 
         // A response without a body is not the page that the previous one announced.
         if signs.announced_by.is_some() || !is_blank {
-            let followed = next.as_ref().and_then(|_| self.next_field());
+            let followed = next.as_ref().and_then(|_| self.next_field(envelope?));
             self.announced_by = signs.announced_by.or(followed);
         }
         self.step(next, signs.has_more, is_empty)
+    }
+
+    /// Whether each request for the current address may return another page, so that a retry
+    /// skips one. The first address is taken to be a polled cursor if it has no records.
+    fn may_scroll(&self, next: Option<&Url>, is_empty: bool) -> bool {
+        let leads_to_itself = next == Some(&self.current);
+        self.is_address_reused || (leads_to_itself && (self.pages > 1 || !is_empty))
+    }
+
+    /// Takes the records of a page, and returns the name of a total whose change has moved
+    /// records between pages that are requested by position.
+    ///
+    /// A deletion may have moved an unread record to an earlier page, which leaves no other trace.
+    /// An insertion is harmless unless it pushes the last record of a page into a later one.
+    fn find_shift(&mut self, records: &[Value]) -> Option<String> {
+        let (Pagination::PageNumber(_) | Pagination::Offset(_)) = &self.request.pagination else {
+            return None;
+        };
+
+        let hash = |record: &Value| blake3::hash(record.to_string().as_bytes());
+        let is_repeated = |record: &Value| self.last_records.contains(&hash(record));
+        let risen = self.totals.risen();
+        let risen = risen.filter(|_| records.iter().any(is_repeated));
+        let total = self.totals.fallen().or(risen).map(str::to_owned);
+
+        self.last_records.extend(records.last().map(hash));
+        total
+    }
+
+    fn find_absent_next(
+        &self,
+        headers: &HeaderMap,
+        envelope: Option<&Envelope<'_>>,
+    ) -> Option<String> {
+        let (Pagination::NextUrl(keys) | Pagination::Cursor { keys, .. }) =
+            &self.request.pagination
+        else {
+            return None;
+        };
+
+        let name = keys.join(".");
+        let is_absent = envelope?.get(keys).is_none() && !headers.contains_key(name.as_str());
+        is_absent.then_some(name)
     }
 
     /// A misspelled name must not turn a check off.
@@ -263,11 +368,14 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// The field that `next=` names, unless it belongs to a record, whose ID announces nothing.
-    fn next_field(&self) -> Option<String> {
+    /// The name in `next=`, unless it is a field of a record, whose ID announces nothing.
+    fn next_field(&self, envelope: &Envelope<'_>) -> Option<String> {
+        let is_in_record =
+            |keys: &[String]| keys.starts_with(self.root) && envelope.get(keys).is_some();
+
         match &self.request.pagination {
             Pagination::NextUrl(keys) => Some(keys.join(".")),
-            Pagination::Cursor { keys, .. } if !keys.starts_with(self.root) => Some(keys.join(".")),
+            Pagination::Cursor { keys, .. } if !is_in_record(keys) => Some(keys.join(".")),
             _ => None,
         }
     }
@@ -280,7 +388,10 @@ impl<'a> Paginator<'a> {
         let is_unfamiliar = self.pages > 1 && self.known_keys.len() > known;
         let is_message =
             envelope.records().is_none() || (self.root.is_empty() && envelope.has_error_field());
-        envelope.has_error() || (is_unfamiliar && is_message)
+        let replaces_record = self
+            .contract
+            .is_some_and(|contract| envelope.is_error_instead_of(contract));
+        envelope.has_error() || replaces_record || (is_unfamiliar && is_message)
     }
 
     fn next_url(
@@ -294,16 +405,23 @@ impl<'a> Paginator<'a> {
             let is_url = target.contains(['/', '?']);
             let url = response.url.join(&target).ok().filter(|_| is_url);
             let origins = [self.current.origin(), response.url.origin()];
-            url.filter(|url| origins.contains(&url.origin()))
-                .ok_or(PageError::ForeignUrl)
+            match url.filter(|url| origins.contains(&url.origin())) {
+                Some(url) if Some(url.origin()) == response.forbidden_origin => {
+                    Err(PageError::LinkToSecrets)
+                }
+                url => url.ok_or(PageError::ForeignUrl),
+            }
         };
 
         match &self.request.pagination {
             Pagination::None => Ok(None),
             Pagination::LinkHeader => next_link(&response.headers).map(resolve).transpose(),
-            Pagination::NextUrl(keys) => next_token(envelope?, keys)?.map(resolve).transpose(),
+            Pagination::NextUrl(keys) => {
+                let target = next_token(&response.headers, envelope?, keys)?;
+                target.map(resolve).transpose()
+            }
             Pagination::Cursor { keys, parameter } => {
-                let cursor = next_token(envelope?, keys)?;
+                let cursor = next_token(&response.headers, envelope?, keys)?;
                 Ok(cursor.map(|cursor| with_parameter(&self.current, parameter, &cursor)))
             }
             Pagination::PageNumber(parameter) => {
@@ -347,6 +465,7 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Loop(self.pages + 1));
         }
 
+        self.is_address_reused = !is_new;
         self.current = next.clone();
         Ok(next)
     }
@@ -380,7 +499,12 @@ fn number_in(url: &Url, parameter: &str) -> u64 {
     value.and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
 }
 
-fn next_token(envelope: &Envelope<'_>, keys: &[String]) -> Result<Option<String>, PageError> {
+/// The URL or the cursor at `keys` in the body, or else in the header of that name.
+fn next_token(
+    headers: &HeaderMap,
+    envelope: &Envelope<'_>,
+    keys: &[String],
+) -> Result<Option<String>, PageError> {
     match envelope.get(keys) {
         Some(Value::Object(entries)) if !entries.is_empty() => {
             Err(PageError::NotAToken(keys.join(".")))
@@ -388,7 +512,8 @@ fn next_token(envelope: &Envelope<'_>, keys: &[String]) -> Result<Option<String>
         Some(Value::Array(items)) if !items.is_empty() => Err(PageError::NotAToken(keys.join("."))),
         // Its digits were rounded.
         Some(value) if value.is_f64() => Err(PageError::NotAToken(keys.join("."))),
-        value => Ok(value.and_then(token)),
+        Some(value) => Ok(token(value)),
+        None => Ok(header_token(headers, &keys.join("."))),
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::LocalStep;
 use super::file::FileStep;
+use crate::common::confined::confined_path;
 use crate::common::partitioned::{PartitionStore, combined_outcome, conflict_outcome};
 use rayon::prelude::*;
 use runi_io::path::{FileId, relocate, sync_directory};
@@ -70,6 +71,14 @@ impl LocalDirectory {
     }
 }
 
+/// The path of a file to remove. The file itself may be a link, whose target is then kept.
+fn outdated_path(directory: &Path, name: &str) -> Result<PathBuf, StorageError> {
+    let name = Path::new(name);
+    confined_path(directory, name.parent().unwrap_or(name))
+        .map_err(|error| error.into_io("write", directory))?;
+    Ok(directory.join(name))
+}
+
 impl PartitionStore<LocalStep> for LocalDirectory {
     fn prepare(
         &mut self,
@@ -89,7 +98,7 @@ impl PartitionStore<LocalStep> for LocalDirectory {
         }
 
         for name in outdated {
-            let path = self.path.join(name);
+            let path = outdated_path(&self.path, name)?;
             self.check_rights(&path)?;
             step.outdated
                 .extend(FileId::of(&path)?.map(|id| (name.clone(), id)));
@@ -135,8 +144,8 @@ impl DirectoryStep {
         let outdated: Vec<(PathBuf, FileId)> = self
             .outdated
             .iter()
-            .map(|(name, id)| (self.directory.join(name), *id))
-            .collect();
+            .map(|(name, id)| outdated_path(&self.directory, name).map(|path| (path, *id)))
+            .collect::<Result<_, _>>()?;
         for (path, id) in &outdated {
             if FileId::of(path)? == Some(*id) {
                 temp::remove(path)?;

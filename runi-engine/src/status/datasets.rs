@@ -49,6 +49,33 @@ impl ScenarioState<'_> {
             .collect()
     }
 
+    /// The location of each dataset from which a full refresh would drop columns that its sink does
+    /// not write, and these columns.
+    ///
+    /// # Errors
+    /// If a dataset cannot be read.
+    pub fn dropped_columns(&self) -> Result<Vec<(String, Vec<String>)>, EngineError> {
+        let connectors = &self.options.connectors;
+        let mut dropped = Vec::new();
+        for output in &self.outputs {
+            let location = connectors.written(&output.sink.location);
+            let target = StateTarget {
+                root: &self.options.root,
+                location: &location,
+            };
+            let Some(store) = connectors.get(&location)?.state() else {
+                continue;
+            };
+
+            let mut columns = store.replaced_columns(&target)?;
+            columns.retain(|name| output.sink.columns.iter().all(|it| it.name != *name));
+            if !columns.is_empty() {
+                dropped.push((location.path.clone(), columns));
+            }
+        }
+        Ok(dropped)
+    }
+
     fn summarize(&self, output: &OutputState<'_>) -> Result<DatasetSummary, EngineError> {
         let connectors = &self.options.connectors;
         let location = connectors.written(&output.sink.location);

@@ -3,6 +3,7 @@
 use super::calendar::LegacyCalendar;
 use super::deleted_rows::DeletedRows;
 use super::footer::read_footers;
+use super::logical_types::{LogicalTypes, logical_schema};
 use super::row_group::RowGroup;
 use super::split::ParquetSplit;
 use super::zone_maps::ParquetCatalog;
@@ -42,7 +43,7 @@ pub(crate) fn open(
     let mut opened = Vec::with_capacity(files.len());
     let footers = read_footers(spec, &files)?;
     for (file, metadata) in files.into_iter().zip(footers) {
-        if let Some(layout) = columns.add(&file, metadata.schema())? {
+        if let Some(layout) = columns.add(&file, &logical_schema(&metadata, spec.contract))? {
             opened.push(ParquetFile::new(spec, file, metadata, layout));
         }
     }
@@ -67,6 +68,7 @@ pub struct ParquetFile {
     pub metadata: ArrowReaderMetadata,
     pub typed: Arc<TypedFile>,
     pub calendar: LegacyCalendar,
+    pub logical_types: LogicalTypes,
     /// The rows that a Delta table has deleted. They are neither read nor counted.
     pub deleted: DeletedRows,
     /// The metadata with the page index, once a predicate has needed it.
@@ -88,6 +90,7 @@ impl ParquetFile {
         Self {
             digest: InputDigest::new(spec, &file),
             calendar: LegacyCalendar::of(&metadata),
+            logical_types: LogicalTypes::of(&metadata, &typed.layout.declared_types()),
             file,
             metadata,
             typed,

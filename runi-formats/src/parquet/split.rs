@@ -186,7 +186,7 @@ impl SplitBatches {
     }
 }
 
-/// Reads top-level columns of a row group, as they are stored.
+/// Reads top-level columns of a row group, with their logical types but before any cast.
 pub(super) struct ColumnReader {
     split: ParquetSplit,
     /// `None` without columns.
@@ -269,7 +269,8 @@ impl ColumnReader {
             self.source = None;
         }
         let rebased = split.file.calendar.rebase(batch);
-        rebased.map(Some).map_err(|error| match error {
+        let converted = rebased.and_then(|batch| split.file.logical_types.convert(batch));
+        converted.map(Some).map_err(|error| match error {
             ArrowError::ExternalError(cause) => StorageError::BadInput {
                 source_name: split.file.typed.source.to_string(),
                 file: split.file_name().to_string(),

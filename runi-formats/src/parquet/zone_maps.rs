@@ -202,6 +202,7 @@ impl ParquetCatalog {
             && chunk.crypto_metadata().is_none()
             && has_bounds(ty)
             && has_ordered_bounds(chunk)
+            && !file.is_converted(field)
             && file.converts_exactly(field, ty);
         if !is_usable {
             return None;
@@ -297,11 +298,19 @@ impl ParquetFile {
                 let stored = root.and_then(|root| self.metadata.schema().fields().get(root));
                 let stored = stored.filter(|stored| !self.calendar.affects(stored.name()));
                 stored.map_or(Conversion::Other, |stored| {
-                    Conversion::between(stored.data_type(), ty)
+                    let converted = self.logical_types.converted_type(stored.name());
+                    Conversion::between(converted.unwrap_or(stored.data_type()), ty)
                 })
             }
             _ => Conversion::Other,
         }
+    }
+
+    /// Whether a field is converted to its logical type, so that the stored bounds are not its bounds.
+    fn is_converted(&self, field: usize) -> bool {
+        let root = self.typed.layout.root_of(field);
+        let stored = root.and_then(|root| self.metadata.schema().fields().get(root));
+        stored.is_some_and(|stored| self.logical_types.converted_type(stored.name()).is_some())
     }
 
     fn converts_exactly(&self, field: usize, ty: &DataType) -> bool {
@@ -365,7 +374,7 @@ impl ParquetFile {
             let mut chunks = groups.iter().map(|group| group.columns().get(leaf));
             chunks.all(|chunk| chunk.is_some_and(has_ordered_bounds))
         };
-        if !has_bounds(ty) || !leaf.is_some_and(is_ordered) {
+        if !has_bounds(ty) || self.is_converted(field) || !leaf.is_some_and(is_ordered) {
             return Some(zones);
         }
 

@@ -10,7 +10,8 @@ use parquet_variant_json::VariantToJson;
 use runi_io::json;
 use std::sync::Arc;
 
-fn child_fields(ty: &DataType) -> &[FieldRef] {
+/// The fields of a struct, the item of a list or the entries of a map.
+pub(crate) fn child_fields(ty: &DataType) -> &[FieldRef] {
     use DataType::{FixedSizeList, LargeList, LargeListView, List, ListView, Map, Struct};
 
     match ty {
@@ -24,7 +25,7 @@ fn child_fields(ty: &DataType) -> &[FieldRef] {
 }
 
 /// The inverse of [`child_fields`].
-fn with_child_fields(ty: &DataType, fields: Vec<FieldRef>) -> DataType {
+pub(crate) fn with_child_fields(ty: &DataType, fields: Vec<FieldRef>) -> DataType {
     use DataType::{FixedSizeList, LargeList, LargeListView, List, ListView, Map, Struct};
 
     match (ty, fields.first().cloned()) {

@@ -126,6 +126,14 @@ impl BatchLayout {
         }
     }
 
+    /// The type that each column is read as, by its index in the file.
+    pub(crate) fn declared_types(&self) -> HashMap<usize, DataType> {
+        let fields = self.schema.fields().iter().enumerate();
+        fields
+            .filter_map(|(index, field)| Some((self.root_of(index)?, field.data_type().clone())))
+            .collect()
+    }
+
     /// A layout with only these fields, by index.
     ///
     /// # Errors

@@ -6,8 +6,8 @@ pub(crate) mod guard;
 pub(crate) mod layout;
 mod parts;
 
-pub(crate) use encodings::map_children;
 pub use encodings::with_variants_as_json;
+pub(crate) use encodings::{child_fields, map_children, with_child_fields};
 pub use guard::guarded;
 pub use layout::BatchLayout;
 pub use parts::aligned;

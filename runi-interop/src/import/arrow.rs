@@ -13,7 +13,7 @@ use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::ConvertedType;
 use parquet::schema::types::SchemaDescriptor;
 use runi_formats::avro::AvroHeader;
-use runi_formats::parquet::int96;
+use runi_formats::parquet::{int96, logical_schema};
 use runi_formats::typed::{guarded, with_variants_as_json};
 use runi_io::StorageError;
 use runi_io::json;
@@ -52,7 +52,7 @@ pub(super) fn read_schema(
         guarded("sample", &name, || {
             Ok(load().and_then(int96::in_microseconds))
         })?
-        .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
+        .map(|footer| with_json_marks(&logical_schema(&footer, None), footer.parquet_schema()))
         .map_err(|error| ImportError::unreadable("parquet", error.to_string(), None))?
     } else if format == ImportFormat::AvroData {
         let header = guarded("sample", &name, || Ok(AvroHeader::read(&file)))?;

@@ -108,4 +108,8 @@ impl StateStore for InterruptibleStore {
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
         self.read(target, |store, target| store.count_rows(target))
     }
+
+    fn replaced_columns(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
+        self.read(target, |store, target| store.replaced_columns(target))
+    }
 }

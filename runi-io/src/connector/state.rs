@@ -102,4 +102,13 @@ pub trait StateStore: Debug + Send + Sync {
     /// # Errors
     /// When the dataset exists but cannot be read.
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError>;
+
+    /// The stored columns that a full refresh replaces with those of the sink, without Runi's
+    /// metadata columns. Empty if the connector does not list them.
+    ///
+    /// # Errors
+    /// When the dataset exists but cannot be read.
+    fn replaced_columns(&self, _target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
+        Ok(Vec::new())
+    }
 }

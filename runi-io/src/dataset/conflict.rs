@@ -6,6 +6,7 @@ use runi_model::diagnostics::run::{
     CHANGE_TOO_LATE, DELETE_REJECTED, LAYOUT_CHANGED, STATE_DIVERGED,
 };
 use runi_model::interval::Interval;
+use runi_model::ir::WriteMode;
 use runi_model::text::{plural, quoted};
 
 /// Why a load would lose, duplicate or expose rows. Nothing has been changed.
@@ -71,8 +72,8 @@ pub enum StateConflict {
     UnknownRows,
 
     #[error(
-        "it was restored, renamed or replaced, or has lost its last load, so its state no longer \
-         describes its rows"
+        "it was restored, renamed or replaced, has lost its last load, or was rewritten by another \
+         tool and has no log that shows how, so its state may no longer describe its rows"
     )]
     Diverged,
 
@@ -384,9 +385,16 @@ impl StateConflict {
             Self::UnknownRows => format!(
                 "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
             ),
+            Self::Diverged if spec.mode == WriteMode::Append && spec.interval.is_none() => format!(
+                "`--adopt` keeps its rows and appends all that the run reads, which may duplicate \
+                 the last batch, so use it only once the run reads new rows alone; it does not \
+                 reload rows that a restore has removed; to delete all of its rows, including \
+                 those of other tools, {refresh}"
+            ),
             Self::Diverged => format!(
-                "if its rows were changed on purpose, continue with `--adopt`; after a \
-                 restore, that may duplicate or miss rows, so {refresh}"
+                "if its rows were changed on purpose, continue with `--adopt`; after a restore, \
+                 that may duplicate or miss rows; to delete all of its rows, including those of \
+                 other tools, {refresh}"
             ),
             Self::StateLost
             | Self::MissingCheckpoint

@@ -41,27 +41,7 @@ pub(crate) fn write_mode(
         Some(sql.text.clone())
     });
 
-    let is_written = |name: &&str| {
-        entry.map_or_else(
-            || find(cols, name).is_some(),
-            |entry| entry.binding.contract.field(name).is_some(),
-        )
-    };
-    if let Some(name) = MetadataColumn::ALL
-        .into_iter()
-        .filter(|column| !column.is_lineage())
-        .map(MetadataColumn::name)
-        .find(is_written)
-        .filter(|_| endpoint.metadata)
-    {
-        let message =
-            format!("`metadata=true` adds the column `{name}`, which the sink has already");
-        ctx.emit(connector_argument(
-            span_of("metadata"),
-            message,
-            "remove the field from the contract of the sink, or `metadata=true`",
-        ));
-    }
+    check_metadata_columns(checker, endpoint, entry, cols, span_of("metadata"));
 
     let mode = span_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);
@@ -116,6 +96,58 @@ pub(crate) fn write_mode(
                 delete,
             }
         }
+    }
+}
+
+/// Rejects columns that would take the place of Runi's metadata. A sink may only pass on those of
+/// its sources.
+fn check_metadata_columns(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &ResolvedEndpoint,
+    entry: Option<&ContractEntry>,
+    cols: &[TracedColumn],
+    span: DiagnosticSpan,
+) {
+    let written: Vec<&str> = match entry {
+        Some(entry) => {
+            let fields = entry.binding.contract.fields.iter();
+            fields.map(|field| field.name.as_str()).collect()
+        }
+        None => cols.iter().map(|col| col.column.name.as_str()).collect(),
+    };
+
+    for name in written {
+        // Many targets ignore the case of column names.
+        let is_same = |other: &str| other.eq_ignore_ascii_case(name);
+        let Some(column) = MetadataColumn::ALL
+            .into_iter()
+            .find(|column| is_same(column.name()))
+        else {
+            continue;
+        };
+
+        let is_passed_on = find(cols, name).is_some_and(|col| {
+            col.origins.keys().next().is_some()
+                && col.origins.iter().all(|(origin, how)| {
+                    is_same(&origin.column) && how.influence == Influence::Identity
+                })
+        });
+        let (message, help) = if endpoint.metadata && !column.is_lineage() {
+            (
+                format!("`metadata=true` adds the column `{name}`, which the sink has already"),
+                "remove the field from the contract of the sink, or `metadata=true`",
+            )
+        } else if is_passed_on {
+            continue;
+        } else {
+            (
+                format!("the column `{name}` is reserved for the metadata that Runi adds"),
+                "rename or remove the column; a sink can only pass it on unchanged from a source",
+            )
+        };
+
+        checker.ctx.emit(connector_argument(span, message, help));
+        return;
     }
 }
 
@@ -289,26 +321,50 @@ pub(crate) fn partition(
             .into_iter()
             .for_each(|col| rows.add(span.clone(), "`partition=`", col.value.clone()));
         let is_text = mask.as_ref().is_some_and(Mask::returns_text);
-        if !(is_text
-            || column.ty.is_integer()
-            || matches!(
-                column.ty,
-                DataType::String | DataType::Enum(_) | DataType::Boolean | DataType::Date
-            ))
-        {
-            let message = format!(
-                "`{}` is `{}`, but partitions need a string, an integer, a boolean or a date",
-                column.name, column.ty
-            );
-            checker.ctx.emit(connector_argument(
-                span.clone(),
-                message,
-                "for a timestamp, add its day as a column: `@do day = cast(at as date)`",
-            ));
+        if !is_text {
+            check_partition_type(checker, endpoint, column, &span);
         }
     }
 
     columns.into_iter().map(|(column, _)| column.name).collect()
+}
+
+/// Reports a column whose values cannot identify partitions. Only tables have a standard spelling
+/// for timestamps and decimals.
+fn check_partition_type(
+    checker: &ScenarioChecker<'_, '_>,
+    endpoint: &ResolvedEndpoint,
+    column: &Column,
+    span: &DiagnosticSpan,
+) {
+    let is_table = !endpoint.has_partition_files();
+    let is_supported = match &column.ty {
+        DataType::String | DataType::Enum(_) | DataType::Boolean | DataType::Date => true,
+        DataType::Timestamp { .. } | DataType::Decimal { .. } => is_table,
+        other => other.is_integer(),
+    };
+    if is_supported {
+        return;
+    }
+
+    let (types, help) = if is_table {
+        (
+            "a string, an integer, a decimal, a boolean, a date or a timestamp",
+            "cast the column to one of these types, or use another column",
+        )
+    } else {
+        (
+            "a string, an integer, a boolean or a date",
+            "for a timestamp, add its day as a column: `@do day = cast(at as date)`",
+        )
+    };
+    let message = format!(
+        "`{}` is `{}`, but partitions need {types}",
+        column.name, column.ty
+    );
+    checker
+        .ctx
+        .emit(connector_argument(span.clone(), message, help));
 }
 
 /// Reports a column that cannot name the directories of files. A table finds its files by its log

@@ -17,12 +17,13 @@ pub use tables::StoredTable;
 
 use crate::pipelines::contracts_mut;
 use exposure::Exposure;
+use rounding::NoisyColumns;
 use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, scenario_digest};
 use runi_lang::workspace::Workspace;
 use runi_model::contract::OnFail;
 use runi_model::data_diff::{DataDiff, DatasetDiff, DatasetStatus, TableDiff, UncomparedDataset};
-use runi_model::ir::{NodeKind, Pipeline, RowRoute, SinkNode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode};
 use runi_sql::RunClock;
 use staging::Staging;
 use std::collections::{BTreeMap, BTreeSet};
@@ -303,8 +304,6 @@ struct Verdict {
     is_affected: bool,
     /// Whether its readers can get other rows.
     differs: bool,
-    /// Whether its floats can differ between two runs on the same rows.
-    has_rounding_noise: bool,
     exposure: Exposure,
 }
 
@@ -312,7 +311,6 @@ impl Verdict {
     const UNKNOWN: Self = Self {
         is_affected: true,
         differs: true,
-        has_rounding_noise: true,
         exposure: Exposure::Input,
     };
 }
@@ -346,6 +344,9 @@ struct VersionComparison<'a, 'v> {
     on_run: &'a mut dyn FnMut(&Pipeline),
     staging: Staging,
     verdicts: BTreeMap<usize, Verdict>,
+    /// The columns whose floats can differ between two runs on the same rows. Only for affected
+    /// datasets, because both versions read the same rows of the others.
+    noise: BTreeMap<usize, NoisyColumns>,
     diff: DataDiff,
 }
 
@@ -366,6 +367,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
             on_run,
             staging: Staging::new(RunClock::now()),
             verdicts: BTreeMap::new(),
+            noise: BTreeMap::new(),
             diff: DataDiff {
                 environment: head.workspace.environment().name.clone(),
                 ..DataDiff::default()
@@ -417,21 +419,33 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         let inherited = upstream.iter().map(|read| read.exposure);
         verdict.exposure = own.chain(inherited).max().unwrap_or(Exposure::None);
 
-        // Both versions read the same rows of a dataset that is not affected.
-        let mut pipelines = dataset.all_writers().map(|(_, writer)| writer.pipeline);
-        verdict.has_rounding_noise = verdict.is_affected
-            && (upstream.iter().any(|read| read.has_rounding_noise)
-                || pipelines.any(rounding::may_aggregate));
-
         verdict.differs = match status {
             Some(status) => {
-                let compared = self.compare(dataset, verdict);
+                let noisy = self.noisy_columns(dataset);
+                let compared = self.compare(dataset, verdict.exposure, &noisy);
+                self.noise.insert(index, noisy);
                 self.record(dataset.name(), status, compared)? || has_other_columns(dataset)
             }
             None => false,
         };
         self.verdicts.insert(index, verdict);
         Ok(verdict)
+    }
+
+    /// The columns that are noisy in either version. The upstream datasets must have their verdicts.
+    fn noisy_columns(&self, dataset: &Dataset<'v>) -> NoisyColumns {
+        let mut noisy = NoisyColumns::new();
+        for (side, Writer { pipeline, sink }) in dataset.all_writers() {
+            let of_source = |source: NodeId| -> NoisyColumns {
+                let upstream = pipeline.sinks_read_by(source).filter_map(|read| {
+                    let index = self.by_path.get(&(side, read.path.clone()))?;
+                    self.noise.get(index)
+                });
+                upstream.flatten().cloned().collect()
+            };
+            noisy.extend(rounding::noisy_columns(pipeline, sink.input, of_source));
+        }
+        noisy
     }
 
     /// Adds an affected dataset to the result, and returns whether it may differ.
@@ -474,9 +488,9 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
     fn compare(
         &mut self,
         dataset: &Dataset<'v>,
-        verdict: Verdict,
+        exposure: Exposure,
+        noisy: &NoisyColumns,
     ) -> Result<(TableDiff, Vec<String>), Obstacle> {
-        let exposure = verdict.exposure;
         self.require_both_versions(dataset)?;
         if let Some(reason) = exposure.refusal() {
             return Err(Obstacle::Failed(reason.to_owned()));
@@ -492,7 +506,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
                 "it reads a new input, and a version fails; `runi run` shows why".to_owned(),
             ),
         })?;
-        comparison.is_exact = !verdict.has_rounding_noise;
+        comparison.tolerant = Some(noisy.clone());
         if exposure != Exposure::None {
             comparison.samples = 0;
         }

@@ -81,8 +81,8 @@ pub(super) struct TableComparison {
     pub(super) ignored: BTreeSet<String>,
     /// The number of samples for each kind of difference.
     pub(super) samples: usize,
-    /// Whether floats have no tolerance, because no sum has rounded them.
-    pub(super) is_exact: bool,
+    /// The columns whose floats have a tolerance. `None` means all, as for the tables of another tool.
+    pub(super) tolerant: Option<BTreeSet<String>>,
 }
 
 impl TableComparison {
@@ -106,8 +106,8 @@ impl TableComparison {
 
 /// Compares two tables in the columns that they share. A table that is `None` has no rows.
 ///
-/// Numbers and times are compared by value, whatever their types. Unless the comparison is exact,
-/// two floats have a relative tolerance of 1e-9, or 1e-6 for a `float32`.
+/// Numbers and times are compared by value, whatever their types. In the tolerant columns, two
+/// floats have a relative tolerance of 1e-9, or 1e-6 for a `float32`.
 ///
 /// # Errors
 /// If a table cannot be read, has a value that does not fit its schema, or the comparison is
@@ -129,11 +129,12 @@ pub(super) fn compare_tables(
 
     let shared = new.columns.iter().filter_map(|column| {
         let earlier = old.get(&column.name)?;
+        let tolerant = comparison.tolerant.as_ref();
         Some(SharedColumn::new(
             &column.name,
             &earlier.ty,
             &column.ty,
-            comparison.is_exact,
+            tolerant.is_some_and(|names| !names.contains(&column.name)),
         ))
     });
     let (ignored, columns): (Vec<_>, Vec<_>) =

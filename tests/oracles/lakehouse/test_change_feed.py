@@ -343,6 +343,7 @@ def test_a_delete_ends_the_same_versions_as_an_update(runi, tmp_path):
 
 def test_the_order_of_a_feed_is_not_inferred(runi, tmp_path):
     replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
     contracts = replica.read("contracts/all.contract")
     ordered = "@key(id, duplicates=keep_last, order=part)"
 

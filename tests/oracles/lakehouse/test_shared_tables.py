@@ -2,7 +2,10 @@
 
 import json
 import time
+from datetime import UTC, datetime
+from decimal import Decimal
 
+import duckdb
 import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
@@ -53,6 +56,18 @@ class SharedTable(Workspace):
         assert self.process.returncode != 0, output
         assert self.log() == before
         return " ".join(output.replace("│", " ").split())
+
+    def load_day(self, day, rows, exit=0):
+        """Appends the rows of a day in January, or replaces them."""
+        date = f"2026-01-{day:02}"
+        self.write(f"{date}.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+        self.scenario(
+            'type=json, path="${start}.jsonl", contract=Row',
+            'type=delta, path="t", contract=Row, mode=append',
+            "  @interval(day)\n",
+        )
+        flags = ["--start", date, "--end", date, "--force"]
+        return self.run("run", "s", *flags, exit=exit)
 
     def source_rows(self, options="", step=""):
         source = f'type=delta, path="t", contract=Row{options}'
@@ -260,6 +275,7 @@ def test_an_update_keeps_undeclared_columns(table, options, created):
 def test_a_replace_without_a_unique_key_does_not_null_undeclared_columns(table):
     theirs = [{"id": 1, "v": "a", "note": "x"}]
     table.create(theirs)
+    table.write("contracts/row.contract", ROW.replace("string", "string  @required"))
 
     assert "does not write `note`" in table.rejects(rows("a"), "mode=replace, by=v")
     assert "`note`" in table.run("run", "s", "--adopt", exit=1)
@@ -290,9 +306,54 @@ def test_a_column_that_runi_has_added_can_be_removed_again(table):
     table.load([{"id": 1, "v": "b", "w": "b"}], "mode=merge")
 
     table.write("contracts/row.contract", ROW)
-    table.load(rows("c"), "mode=merge")
+    table.load(rows("c", "d"), "mode=merge")
 
-    assert table.rows() == [{"id": 1, "v": "c", "note": "x", "w": None}]
+    assert table.rows() == [
+        {"id": 1, "v": "c", "note": "x", "w": "b"},
+        {"id": 2, "v": "d", "note": None, "w": None},
+    ]
+
+
+@pytest.mark.parametrize("workspace", ["shared", "other"])
+def test_an_update_keeps_the_column_of_another_sink(table, workspace):
+    table.create(rows("a"))
+    table.load(rows("b"), "mode=merge")
+
+    manifest = table.read("Runi.toml")
+    table.write("Runi.toml", manifest.replace("shared", workspace))
+    table.write(
+        "contracts/score.contract",
+        ROW.replace("Row", "Score").replace("v  string", "score  int64"),
+    )
+    table.write("scores.jsonl", '{"id": 1, "score": 7}\n')
+    table.write(
+        "features/scores.dsl",
+        "Feature: Scores\n\nScenario: Scores\n"
+        '  @source(type=json, path="scores.jsonl", contract=Score) as scores\n'
+        '  @sink(type=delta, path="t", contract=Score, mode=merge)\n',
+    )
+    table.run("run", "scores")
+    assert table.rows() == [{"id": 1, "v": "b", "score": 7}]
+
+    table.write("Runi.toml", manifest)
+    table.write("in.jsonl", '{"id": 1, "v": "c"}\n')
+    table.run("run", "s")
+    assert table.rows() == [{"id": 1, "v": "c", "score": 7}]
+
+
+def test_an_update_keeps_a_column_that_another_tool_has_added_again(table):
+    table.create(rows("a"))
+    table.write("contracts/row.contract", ROW + "  score  int64\n")
+    table.load([{"id": 1, "v": "b", "score": 7}], "mode=merge")
+
+    table.create(rows("c"), mode="overwrite", schema_mode="overwrite")
+    theirs = {"id": 2, "v": "d", "score": 99}
+    table.create([theirs], mode="append", schema_mode="merge")
+
+    table.write("contracts/row.contract", ROW)
+    table.load(rows("e", start=2), "mode=merge")
+
+    assert table.rows()[1] == theirs | {"v": "e"}
 
 
 def test_a_column_and_a_nested_field_can_be_removed_from_a_managed_table(table):
@@ -337,6 +398,66 @@ def test_an_update_does_not_null_a_nested_field_that_was_added_to_a_managed_tabl
     assert "does not write `v.y`" in table.rejects(
         rows({"x": 3}, start=2), "mode=merge"
     )
+
+
+@pytest.mark.parametrize(
+    ("ty", "ours", "theirs", "field"),
+    [
+        ("string", "a", {"note": "x"}, "note"),
+        ("struct<x: int64>", {"x": 1}, {"v": {"x": 1, "y": 2}}, "v.y"),
+        ("list<struct<x: int64>>", [{"x": 1}], {"v": [{"x": 1, "y": 2}]}, "v.y"),
+    ],
+)
+def test_a_reload_does_not_null_undeclared_fields(table, ty, ours, theirs, field):
+    table.write("contracts/row.contract", ROW.replace("string", ty))
+    table.load_day(1, rows(ours))
+    table.load_day(2, rows(ours, start=2))
+
+    # The other tool fills its field in one row, and puts both days into one file.
+    tagged = DeltaTable(table.path).to_pyarrow_table(engine="datafusion")
+    first, second = by_id(tagged)
+    table.create([first | theirs, second], mode="overwrite", schema_mode="merge")
+    filled, log = table.rows()[0], table.log()
+
+    output = table.load_day(1, rows(ours, start=3), exit=1)
+    assert "E0822" in output and f"`{field}`" in output
+    assert table.log() == log
+
+    table.load_day(2, rows(ours, start=4))
+    assert [row["id"] for row in table.rows()] == [1, 4]
+    assert table.rows()[0] == filled
+
+
+@pytest.mark.parametrize("required", ["  @required", ""])
+def test_a_column_in_another_case_is_named(table, required):
+    table.create([{"id": 1, "V": "a", "note": "x"}])
+    table.write("contracts/row.contract", ROW.replace("string", f"string{required}"))
+
+    output = table.rejects(rows("b"), "mode=merge")
+
+    assert "rename it to `V`" in output and "--full-refresh" not in output
+
+
+def test_a_nested_field_in_another_case_is_named(table):
+    table.create(rows([{"X": 1}]))
+    contract = ROW.replace("string", "list<struct<x: int64>>")
+    table.write("contracts/row.contract", contract)
+
+    assert "rename it to `v.X`" in table.rejects(rows([{"x": 2}], start=2))
+
+
+def test_other_columns_do_not_suggest_a_full_refresh(table):
+    table.create(rows(1))
+
+    output = table.rejects(rows("a"), "mode=merge")
+
+    assert "do not match the table" in output and "--full-refresh" not in output
+
+
+def test_an_omitted_partition_column_must_be_written(table):
+    table.create([{"id": 1, "v": "a", "p": "x"}], partition_by="p")
+
+    assert "the sink must write `p`" in table.rejects(rows("b"), "mode=merge")
 
 
 def test_the_first_overwrite_must_be_confirmed(table):
@@ -407,6 +528,32 @@ def test_check_constraints_are_enforced(table, constraint, invalid):
     assert table.rows() == rows("a", "b")
 
 
+@pytest.mark.parametrize(
+    ("ty", "declared", "valid", "invalid"),
+    [
+        ("string", "varchar(3)", "äöü", "abcd"),
+        ("string", "char(3)", "abc", "abc "),
+        ("list<string>", "array<varchar(3)>", ["abc", None], ["a", "abcd"]),
+        (
+            "struct<x: string, y: list<string>>",
+            "struct<x:string,y:array<varchar(1)>>",
+            {"x": "abc", "y": ["a"]},
+            {"x": "a", "y": ["ab"]},
+        ),
+    ],
+)
+def test_string_lengths_are_enforced(table, ty, declared, valid, invalid):
+    table.create(rows(valid))
+    metadata = {"__CHAR_VARCHAR_TYPE_STRING": declared}
+    table.alter_columns(lambda fields, _: fields[1].update(metadata=metadata))
+    table.write("contracts/row.contract", ROW.replace("string", ty))
+
+    assert f"length limit of `v {declared}`" in table.rejects(rows(invalid, start=2))
+    table.load(rows(valid, None, start=2))
+
+    assert table.rows() == rows(valid, valid, None)
+
+
 def test_a_constraint_with_another_meaning_in_spark_is_not_guessed(table):
     table.create(rows("a"))
     properties = {"delta.constraints.half": "id / 2 <= 1"}
@@ -471,11 +618,112 @@ def test_record_lineage_adds_columns_only_if_the_sink_asks_for_them(table):
     assert table.rows()[0]["_runi_source_row"] == 1
 
 
+# For each type: its Arrow type, a value and how another writer spells it, and a second value and
+# how the protocol spells it.
+PARTITION_TYPES = {
+    "timestamp(UTC)": (
+        pyarrow.timestamp("us", "UTC"),
+        (datetime(2024, 1, 1, tzinfo=UTC), "2024-01-01 00:00:00"),
+        (datetime(1969, 1, 2, 3, 4, 5, 6, UTC), "1969-01-02T03:04:05.000006Z"),
+    ),
+    "timestamp": (
+        pyarrow.timestamp("us"),
+        (datetime(2024, 1, 1), "2024-01-01 00:00:00"),
+        (datetime(1969, 1, 2, 3, 4, 5, 6), "1969-01-02 03:04:05.000006"),
+    ),
+    "decimal(12, 8)": (
+        pyarrow.decimal128(12, 8),
+        (Decimal("0.00000015"), "1.5E-7"),
+        (Decimal("1.5"), "1.50000000"),
+    ),
+}
+
+
+@pytest.mark.parametrize("ty", PARTITION_TYPES)
+@pytest.mark.parametrize("mode", ["append", "overwrite", "merge", "replace"])
+def test_timestamp_and_decimal_partitions_are_matched_by_value(table, ty, mode):
+    arrow_type, (old, old_text), (new, new_text) = PARTITION_TYPES[ty]
+    schema = pyarrow.schema({"id": pyarrow.int64(), "v": arrow_type})
+    contract = ROW.replace("string", f"{ty}  @required").replace("(id)", "(id, v)")
+    table.write("contracts/row.contract", contract)
+
+    table.create(rows(old, old), schema, partition_by="v")
+    file = table.latest("add")
+    table.commit_actions({"add": file | {"partitionValues": {"v": old_text}}})
+
+    loaded = rows(old, new, start=2)
+    texts = [{"id": 2, "v": old}, {"id": 3, "v": new}]
+    for row in texts:
+        row["v"] = format(row["v"], "f") if "decimal" in ty else row["v"].isoformat()
+    table.load(texts, f"mode={mode}, partition=v")
+
+    kept = {"append": rows(old, old), "merge": rows(old)}.get(mode, [])
+    assert table.rows() == kept + loaded
+    added = [it["add"] for it in table.log()[-1] if "add" in it]
+    assert {"v": new_text} in [file["partitionValues"] for file in added]
+
+    # DuckDB takes the values from the names of the directories.
+    query = "select v from read_parquet(?, hive_partitioning = true, "
+    query += "hive_types_autocast = false, union_by_name = true) where id = 3"
+    files = str(table.path / "v=*/*.parquet")
+    assert duckdb.execute(query, [files]).fetchall() == [(new_text,)]
+
+    table.run("table", "compact", "t", "--yes")
+    assert table.rows() == kept + loaded
+    if mode != "append":
+        assert table.source_rows() == kept + loaded
+
+
 def test_an_unsupported_feature_is_named(table):
     table.create(rows("a"))
     table.require_features("domainMetadata", "fromTheFuture", "rowTracking")
 
     assert "`fromTheFuture`, `rowTracking`" in table.rejects(rows("b", start=2))
+
+
+def test_an_expired_compaction_names_the_risks_of_each_remedy(table):
+    table.create(rows("a"))
+    table.load(rows("b", start=2))
+    table.create(rows("c", start=3), mode="append").optimize.compact()
+    DeltaTable(table.path).create_checkpoint()
+    for entry in sorted((table.path / "_delta_log").glob("*.json"))[:-1]:
+        entry.unlink()
+
+    output = table.rejects(rows("b", start=2))
+
+    assert "has no log that shows how" in output
+    assert "may duplicate the last batch" in output
+    assert "including those of other tools" in output
+
+
+def test_a_full_refresh_previews_the_columns_that_it_drops(table):
+    table.create([{"id": 1, "v": "a", "note": "x"}])
+    table.load(rows("b"), "mode=merge")
+
+    output = table.run("run", "s", "--full-refresh", exit=None)
+
+    assert "does not write: `note`" in " ".join(output.split())
+    assert table.rows() == [{"id": 1, "v": "b", "note": "x"}]
+
+
+def test_a_restore_does_not_need_the_undone_log_entries(table):
+    table.create(rows("a")).create_checkpoint()
+    table.create(rows("b", start=2), mode="append")
+    table.create(rows("c", start=3), mode="append").create_checkpoint()
+    (table.path / f"_delta_log/{1:020}.json").unlink()
+
+    table.run("table", "restore", "t", "--to", "0", "--yes")
+
+    assert table.rows() == rows("a")
+
+
+def test_an_unreadable_table_is_not_reported_as_a_sink(table):
+    table.create(rows("a"))
+    table.alter_columns(lambda fields, _: fields[1].update(type="unknown"))
+
+    output = table.run("contract", "gen", "t", "--out", "-", exit=None)
+
+    assert "cannot read the table" in output and "cannot write" not in output
 
 
 def test_an_append_only_table_is_neither_erased_nor_restored(table):

@@ -6,7 +6,8 @@ import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qsl, urlsplit
+from pathlib import Path
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
 
@@ -135,11 +136,23 @@ def by_number_until_404(query):
     return body if body["data"] else (404, {}, "")
 
 
+def by_header_cursor(query):
+    records, next = page(query.get("at", 0))
+    return 200, {"Resume": next or "null"}, records
+
+
+def by_header_url(query):
+    records, next = page(query.get("at", 0))
+    return 200, {"X-Onward": f"/items?at={next}"} if next else {}, records
+
+
 PAGINATIONS = {
     by_last_id: ', root=data, next="data.-1.id", cursor=after',
     by_odata_link: ', root=data, next="@odata.nextLink"',
     by_number_until_404: ", root=data, page=page",
     by_link: "",
+    by_header_cursor: ", next=Resume, cursor=at",
+    by_header_url: ', next="X-Onward"',
     by_url: ', root=data, next="paging.next"',
     by_cursor: ", root=data, next=next_cursor, cursor=after",
     by_number: ", root=data, page=page",
@@ -224,6 +237,71 @@ def test_another_server_gets_no_secret(api, client):
         other.shutdown()
 
 
+SECRET_HEADER = ', headers="X-Api-Key: secret://crm/token"'
+
+
+@pytest.mark.parametrize("is_link", [False, True], ids=["redirect", "link"])
+def test_another_server_cannot_direct_the_secrets(api, client, is_link):
+    client.define(f"{api.url}?key=secret://crm/token", SECRET_HEADER)
+    admin = f"{api.url}?admin=1"
+    link = (200, {"Link": f'<{admin}>; rel="next"'}, RECORDS)
+
+    with Api() as other:
+        other.respond = lambda query: (
+            link if is_link else (302, {"Location": admin}, "")
+        )
+        away = (302, {"Location": other.url}, "")
+        api.respond = lambda query: (401, {}, "") if "admin" in query else away
+        client.fails("redirects to another server" if is_link else "401")
+        other.shutdown()
+
+    assert TOKEN not in str([(query, dict(sent)) for query, sent in api.requests[1:]])
+
+
+@pytest.mark.parametrize("respond", [by_link, by_cursor, by_number, by_offset])
+def test_pages_can_be_redirected_to_another_server(api, client, respond):
+    client.define(f"{api.url}?page=0&skip=0", PAGINATIONS[respond] + SECRET_HEADER)
+
+    with Api() as other:
+        other.respond = respond
+        api.respond = lambda it: (302, {"Location": f"{other.url}?{urlencode(it)}"}, "")
+        assert client.records() == RECORDS
+        other.shutdown()
+
+    assert all(sent["X-Api-Key"] == TOKEN for _, sent in api.requests)
+    assert not any(sent["X-Api-Key"] for _, sent in other.requests)
+
+
+@pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="needs /proc")
+def test_downloaded_pages_are_encrypted(api, client):
+    records = [{"id": 123456789000 + it} for it in range(60_000)]
+    is_stored, is_inspected = threading.Event(), threading.Event()
+
+    def respond(query):
+        if "page" not in query:
+            return 200, NEXT_LINK, records
+        is_stored.set()
+        is_inspected.wait(60)
+        return RECORDS
+
+    api.respond = respond
+    client.define(api.url, ", next=link")
+    process = client.start("run")
+
+    assert is_stored.wait(60)
+    try:
+        files = Path(f"/proc/{process.pid}/fd").iterdir()
+        contents = [it.read_bytes() for it in files if it.is_file()]
+    finally:
+        is_inspected.set()
+    client.finish(process)
+
+    assert any(len(it) >= len(json.dumps(records)) for it in contents)
+    assert not any(b"123456789000" in it for it in contents)
+    lines = client.read("out.jsonl").splitlines()
+    assert list(map(json.loads, lines)) == records + RECORDS
+
+
 @pytest.mark.parametrize(
     ("url", "arguments"),
     [
@@ -243,10 +321,12 @@ def test_exposed_credentials_are_rejected(client, url, arguments):
     "failure",
     [
         (429, {"Retry-After": 1}, ""),
+        (403, {"X-RateLimit-Remaining": 0, "X-RateLimit-Reset": 1_700_000_000}, ""),
+        (429, {"X-RateLimit-Remaining": 0, "X-RateLimit-Reset": 9 * 10**12}, ""),
         (503, {}, ""),
         (200, {"Content-Length": 99}, '[{"id":4}'),
     ],
-    ids=["throttled", "unavailable", "truncated"],
+    ids=["throttled", "quota", "reset in milliseconds", "unavailable", "truncated"],
 )
 def test_a_page_is_retried(api, client, failure):
     times = []
@@ -267,6 +347,14 @@ def test_a_page_is_retried(api, client, failure):
     [
         ((401, {}, f"{TOKEN} has expired"), "401"),
         ((429, {"Retry-After": 86400}, ""), "wait 86400 s"),
+        (
+            (403, {"X-RateLimit-Remaining": 0, "X-RateLimit-Reset": 9 * 10**9}, ""),
+            "asks to wait",
+        ),
+        (
+            (403, {"X-RateLimit-Remaining": 1, "X-RateLimit-Reset": 9 * 10**9}, ""),
+            "check the secret",
+        ),
         ({"error": "quota"}, "reports an error"),
         ({"message": "slow down"}, "reports an error"),
         ("<html>", "no JSON document"),
@@ -330,6 +418,7 @@ def test_each_interval_requests_its_own_records(api, client):
         ({}, {"link": [{"relation": "next", "url": "/items?at=3"}]}),
         ({}, {"truncated": True}),
         ({"Content-Range": "0-6/9"}, {}),
+        ({"X-Next-Page": 2}, {}),
     ],
 )
 def test_other_signs_of_an_unread_page(api, client, headers, body):
@@ -395,6 +484,20 @@ def test_an_error_message_is_not_a_record(api, client, first, second):
     client.fails("E2106", "reports an error")
 
 
+@pytest.mark.parametrize("arguments", [", next=link", ", next=none"])
+@pytest.mark.parametrize("error", [{"error": TOKEN}, {"errors": [{"code": 1}]}])
+def test_a_first_response_can_be_an_error_message(api, client, arguments, error):
+    client.write("contracts/item.contract", "Contract: Item\n  id  int64\n")
+    client.define(api.url, arguments)
+
+    for body in (error, error | {"id": None}):
+        api.respond = lambda query, body=body: body
+        client.fails("E2106", "reports an error")
+
+    api.respond = lambda query: error | {"id": 1}
+    assert client.records() == [{"id": 1}]
+
+
 NOT_FOUND = (404, {}, "")
 NEXT_LINK = {"Link": '</items?page=2>; rel="next"'}
 
@@ -413,6 +516,7 @@ def serve(api, client, arguments, pages):
         ("", NEXT_LINK, {}),
         (", next=onward", {}, {"onward": "/items?page=2"}),
         (", next=onward, cursor=page", {}, {"onward": 2}),
+        (", next=onward, cursor=page", {"Onward": 2}, {}),
         (", page=page", NEXT_LINK, {}),
         (", page=page", {}, {"has_more": True}),
     ],
@@ -443,14 +547,14 @@ def test_an_announced_total_must_be_reached(api, client, headers, fields, end):
 @pytest.mark.parametrize(
     ("first", "last"),
     [
-        ({"total": 9}, {"total": 7}),
+        ({"total": 5}, {"total": 7}),
         ({"count": 3}, {"count": 4}),
         ({"total": 900, "total_count": 7}, {"total": 900, "total_count": 7}),
         ({"total": 7, "count": 100}, {"total": 7, "count": 100}),
         ({"summary": {"total": 900}}, {"summary": {"total": 900}}),
         ({"errors": []}, {"errors": None}),
     ],
-    ids=["shrunk", "page count", "sum", "page size", "unrelated", "no errors"],
+    ids=["grown", "page count", "sum", "page size", "unrelated", "no errors"],
 )
 def test_a_complete_download_is_accepted(api, client, first, last):
     pages = [first | {"data": RECORDS[:3]}, last | {"data": RECORDS[3:]}]
@@ -589,6 +693,154 @@ def test_errors_beside_the_records_fail(api, client):
     serve(api, client, ", next=next", [first, partial])
 
     client.fails("E2106", "reports an error")
+
+
+def test_a_misspelled_next_fails_or_warns(api, client):
+    warning = "no field or header `onwrd`"
+    arguments = ", next=onwrd, cursor=page"
+
+    serve(api, client, arguments, [(200, {"NextPageToken": 2}, {"data": RECORDS})])
+    client.fails("E2106", "has another page")
+
+    serve(api, client, arguments, [{"data": RECORDS, "onward": 2}])
+    assert warning in client.run("run")
+
+    for end in ({"onwrd": None}, {"has_more": False}, {"total_count": 7}):
+        serve(api, client, arguments, [end | {"data": RECORDS}])
+        assert warning not in client.run("run")
+
+
+SCROLL = ", root=data, next=scroll, cursor=scroll"
+
+
+def scroll(api, failure, failing_requests, size=PAGE_SIZE):
+    """A cursor that never changes. Each request advances it, unless it is throttled."""
+    start = 0
+
+    def respond(query):
+        nonlocal start
+        fails = len(api.requests) in failing_requests
+        if not (fails and failure[0] == 429):
+            start = start + size if "scroll" in query else 0
+        body = {"data": RECORDS[start : start + size], "scroll": "same"}
+        return failure if fails else body
+
+    api.respond = respond
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [(504, {}, ""), (200, {"Content-Length": 99}, "{"), (429, {}, "")],
+    ids=["timeout", "truncated", "throttled"],
+)
+@pytest.mark.parametrize(("failing", "size"), [(2, 3), (3, 3), (2, 4)])
+def test_a_retry_skips_no_page_of_a_scroll(api, client, failure, failing, size):
+    scroll(api, failure, [failing], size)
+    client.define(api.url, SCROLL)
+
+    assert client.records() == RECORDS
+    downloads = [query for query, _ in api.requests].count({})
+    assert downloads == (1 if failure[0] == 429 else 2)
+
+
+@pytest.mark.parametrize(
+    ("query", "failing"), [("", [2, 5, 8]), ("?scroll=same", [1])], ids=["new", "open"]
+)
+def test_a_scroll_that_cannot_be_read_again_fails(api, client, query, failing):
+    scroll(api, (504, {}, ""), failing)
+    client.define(api.url + query, SCROLL)
+
+    client.fails("was lost", "@retry")
+    assert client.process.returncode == 4
+
+
+def changing(api, changes):
+    """`changes` has the records that replace the earlier ones after the nth request."""
+    records = RECORDS
+
+    def respond(query):
+        nonlocal records
+        start = int(query["skip"]) + (int(query["page"]) - 1) * PAGE_SIZE
+        body = {"data": records[start : start + PAGE_SIZE], "total": len(records)}
+        records = changes.get(len(api.requests), records)
+        return body
+
+    api.requests.clear()
+    api.respond = respond
+
+
+@pytest.mark.parametrize("arguments", ["offset=skip", "page=page"])
+@pytest.mark.parametrize(
+    ("after", "records", "expected", "downloads"),
+    [
+        (1, RECORDS[1:], RECORDS[1:], 2),
+        (2, RECORDS[1:], RECORDS[1:], 2),
+        (3, RECORDS[1:], RECORDS, 1),
+        (1, [{"id": 0}, *RECORDS], [{"id": 0}, *RECORDS], 2),
+        (1, [*RECORDS, {"id": 8}], [*RECORDS, {"id": 8}], 1),
+    ],
+    ids=["deleted", "last page lost", "deleted afterwards", "inserted", "appended"],
+)
+def test_shifted_records_restart_the_download(
+    api, client, arguments, after, records, expected, downloads
+):
+    changing(api, {after: records})
+    client.define(f"{api.url}?skip=0&page=1", f", root=data, {arguments}")
+
+    assert client.records() == expected
+    queries = [query for query, _ in api.requests]
+    assert queries.count({"skip": "0", "page": "1"}) == downloads
+
+
+def test_records_that_keep_shifting_fail_unless_that_is_accepted(api, client):
+    changes = {1: RECORDS[1:], 3: RECORDS[2:], 5: RECORDS[3:]}
+    url, arguments = f"{api.url}?skip=0&page=1", ", root=data, offset=skip"
+
+    changing(api, changes)
+    client.define(url, arguments)
+    client.fails("`total` changed", "`total=none`")
+    assert client.process.returncode == 4
+
+    changing(api, changes)
+    client.define(url, f"{arguments}, total=none")
+    assert client.records() == RECORDS[:3] + RECORDS[4:]
+
+
+def test_the_latest_total_counts_for_a_cursor(api, client):
+    first = {"data": RECORDS[:3], "total": 9, "next": 2}
+    serve(api, client, CURSOR, [first, {"data": RECORDS[3:], "total": 7}])
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("is_repeated", [False, True], ids=["400", "repeated"])
+@pytest.mark.parametrize(
+    ("arguments", "fields", "sizes", "is_complete"),
+    [
+        (", total=total", {"total": 7}, [7], True),
+        ("", {"total": 7}, [4, 3], True),
+        ("", {"total_count": 6}, [3, 3], False),
+        ("", {"total_count": 7}, [7], False),
+        (', total="hits.value"', {"hits": {"value": 7, "relation": "gte"}}, [7], False),
+        ("", {"total": 7, "total_pages": 1}, [7], True),
+        ("", {"total": 8, "total_pages": 1}, [7], False),
+        ("", {"total_count": 7, "has_more": True}, [7], False),
+        ("", {"count": 3}, [3], False),
+        ("", {"count": 3}, [3, 3], False),
+    ],
+)
+def test_a_fulfilled_total_marks_the_last_page(
+    api, client, arguments, fields, sizes, is_complete, is_repeated
+):
+    records = iter(RECORDS)
+    pages = [fields | {"data": [next(records) for _ in range(it)]} for it in sizes]
+    end = pages[-1] if is_repeated else (400, {}, "")
+    serve(api, client, f", page=page{arguments}", [*pages, end])
+
+    if is_complete:
+        assert client.records() == RECORDS
+    else:
+        client.fails("does not end" if is_repeated else "400")
 
 
 @pytest.mark.parametrize(

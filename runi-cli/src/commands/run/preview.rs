@@ -21,10 +21,10 @@ pub(super) fn print(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<(), CommandError> {
-    let deleted = if args.full_refresh {
-        deleted_datasets(plans, options)?
+    let (deleted, warnings) = if args.full_refresh {
+        refresh_losses(plans, options)?
     } else {
-        Vec::new()
+        (Vec::new(), Vec::new())
     };
 
     if args.format == DataFormat::Json {
@@ -46,6 +46,9 @@ pub(super) fn print(
             shell.warn(&warning);
         }
     }
+    for warning in &warnings {
+        shell.warn(warning);
+    }
     if args.full_refresh {
         shell.note("nothing was deleted or run");
         shell.help(&format!("to do this, run `{}`", confirmed_command()));
@@ -53,14 +56,25 @@ pub(super) fn print(
     Ok(())
 }
 
-/// The datasets whose rows a full refresh deletes, each once.
-fn deleted_datasets(
+/// The datasets whose rows a full refresh deletes, each once, and a warning for each one that also
+/// loses columns.
+fn refresh_losses(
     plans: &[(&Pipeline, ScenarioPlan)],
     options: &RunOptions,
-) -> Result<Vec<DatasetSummary>, CommandError> {
+) -> Result<(Vec<DatasetSummary>, Vec<String>), CommandError> {
     let mut deleted: Vec<DatasetSummary> = Vec::new();
+    let mut warnings = Vec::new();
     for (pipeline, _) in plans {
-        for dataset in ScenarioState::load(pipeline, options)?.datasets()? {
+        let state = ScenarioState::load(pipeline, options)?;
+        for (location, columns) in state.dropped_columns()? {
+            let columns = quoted(&columns);
+            warnings.push(format!(
+                "this would also drop the columns of `{location}` that the sink does not write: \
+                 {columns}"
+            ));
+        }
+
+        for dataset in state.datasets()? {
             // A topic or a plugin's connector has no count, and keeps its rows.
             if dataset.rows.is_some()
                 && deleted
@@ -71,7 +85,7 @@ fn deleted_datasets(
             }
         }
     }
-    Ok(deleted)
+    Ok((deleted, warnings))
 }
 
 fn delete_line(dataset: &DatasetSummary) -> String {

@@ -46,6 +46,14 @@ fn a_role_permits_only_its_verbs_and_kinds() {
         "aud"
     );
     assert_eq!(who(&["runs", "trigger", "ours"], ""), "dev");
+    // A scenario of another herd looks like one that does not exist.
+    for command in [["runs", "trigger"], ["replay", "--cluster"]] {
+        let answer = |name: &str| {
+            let (code, text) = cluster.run_as("dev", root, &[command[0], command[1], name]);
+            (code, text.replace(name, "NAME"))
+        };
+        assert_eq!(answer("theirs"), answer("theirz"), "{command:?}");
+    }
     cluster.expect(
         "dev",
         root,

@@ -190,6 +190,13 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         "script",
         root,
         &["runs", "trigger", "theirs"],
+        2,
+        "has no scenario `theirs`",
+    );
+    cluster.expect(
+        "script",
+        root,
+        &["runs", "trigger"],
         1,
         "not valid for the herd `other`",
     );

@@ -1,7 +1,7 @@
 //! Starts erasures and replays, and returns their results.
 
 use super::deployments::{not_deployed, or_default, require_reader};
-use super::runs::{commit_new_runs, previously_started_runs};
+use super::runs::{commit_new_runs, previously_started_runs, visible_herd};
 use super::{RpcResult, caller, idempotency_key, traceparent};
 use crate::auth::caller::Caller;
 use crate::deploy::deployment::{Deployment, deployment_key};
@@ -68,7 +68,8 @@ pub(super) async fn start_job(
     let (deployment, revision) = deployed.get(&cluster.barn)?.ok_or_else(unknown)?;
     let (herd, scenario) = match &job_request.replay {
         Some(api::Replay { scenario, .. }) => {
-            (herd_to_replay(&deployment, scenario)?, scenario.as_str())
+            let herd = visible_herd(cluster, &caller, &deployment, scenario, permission).await?;
+            (herd, scenario.as_str())
         }
         None => (
             herd_to_erase(
@@ -124,21 +125,6 @@ pub(super) async fn start_job(
         .await?
         .map(Response::new)
         .ok_or_else(|| Status::aborted("the deployment was modified concurrently; try again"))
-}
-
-fn herd_to_replay(deployment: &Deployment, scenario: &str) -> Result<String, Status> {
-    let workspace = &deployment.workspace;
-    let missing = || {
-        Status::not_found(format!(
-            "`{workspace}` has no scenario `{scenario}`; `runi runs ps` lists your scenarios"
-        ))
-    };
-    Ok(deployment
-        .scenarios
-        .get(scenario)
-        .ok_or_else(missing)?
-        .herd
-        .clone())
 }
 
 /// The herd that an erasure targets. A slice has the secrets and files of only one herd. `named` is

@@ -327,6 +327,7 @@ fn respond(
         .filter(|deployed| deployed.has_relative_paths())
         .map(|deployed| deployment.herd(&deployed.herd))
         .filter(|herd| access.allows(Permission::ReadRuns, herd))
+        .filter(|herd| !datasets.sources.offers_only_to_others(herd))
         .filter_map(|herd| datasets.sources.working_directory(&herd))
         .map(|directory| directory.path.display().to_string())
         .collect();

@@ -27,7 +27,7 @@ use runi_model::diagnostics::nearest;
 use runi_telemetry::WorkSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// The default page size.
 const DEFAULT_PAGE_SIZE: usize = 100;
@@ -153,7 +153,12 @@ pub(super) async fn start_runs(
         .ok_or_else(|| not_deployed(&workspace, &environment))?;
 
     let scenarios: Vec<String> = scenarios.iter().map(|name| slug_selector(name)).collect();
-    let chosen = select_scenarios(cluster, &caller, &deployment, &scenarios)?;
+    for selector in &scenarios {
+        let name = selector.strip_suffix('+').unwrap_or(selector);
+        visible_herd(cluster, &caller, &deployment, name, Permission::StartRuns).await?;
+    }
+
+    let chosen = select_scenarios(&deployment, &scenarios);
     let herds: BTreeSet<HerdId> = chosen
         .iter()
         .filter_map(|name| Some(deployment.herd(&deployment.scenarios.get(name)?.herd)))
@@ -542,37 +547,51 @@ fn slug_selector(selector: &str) -> String {
     runi_model::name::slug(selector) + downstream
 }
 
-/// Resolves selectors to scenario names. `NAME+` includes everything downstream, and an empty list
-/// selects the whole deployment. A scenario includes its materialized steps.
-fn select_scenarios(
+/// The herd of a scenario for which the caller needs `permission`. Returns `NOT_FOUND` if the caller
+/// neither has it nor may read that herd, so that the answer does not reveal the scenario.
+pub(super) async fn visible_herd(
     cluster: &Cluster,
     caller: &Caller,
     deployment: &Deployment,
-    scenarios: &[String],
-) -> Result<BTreeSet<String>, Status> {
-    let workspace = &deployment.workspace;
+    scenario: &str,
+    permission: Permission,
+) -> Result<String, Status> {
+    if let Some(deployed) = deployment.scenarios.get(scenario) {
+        let herd = deployment.herd(&deployed.herd);
+        if is_allowed(cluster, caller, Permission::ReadRuns, &herd)? {
+            return Ok(deployed.herd.clone());
+        }
+
+        // The audit log of the herd still records a denial.
+        match cluster.auth.require(caller, permission, &herd).await {
+            Ok(()) => return Ok(deployed.herd.clone()),
+            Err(status) if status.code() == Code::PermissionDenied => {}
+            Err(status) => return Err(status),
+        }
+    }
+
+    let visible = deployment.scenarios.iter().filter(|(_, known)| {
+        let herd = deployment.herd(&known.herd);
+        is_allowed(cluster, caller, Permission::ReadRuns, &herd).unwrap_or(false)
+    });
+    let next = nearest(scenario, visible.map(|(name, _)| name.as_str())).map_or_else(
+        || "`runi runs ps` lists your scenarios".to_owned(),
+        |near| format!("did you mean `{near}`?"),
+    );
+    Err(Status::not_found(format!(
+        "`{}` has no scenario `{scenario}`; {next}",
+        deployment.workspace
+    )))
+}
+
+/// Resolves selectors to scenario names. `NAME+` includes everything downstream, and an empty list
+/// selects the whole deployment. A scenario includes its materialized steps.
+fn select_scenarios(deployment: &Deployment, scenarios: &[String]) -> BTreeSet<String> {
     let named = || {
         scenarios
             .iter()
             .map(|name| name.strip_suffix('+').unwrap_or(name))
     };
-
-    if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
-        let visible = deployment.scenarios.iter().filter(|(_, known)| {
-            is_allowed(
-                cluster,
-                caller,
-                Permission::ReadRuns,
-                &deployment.herd(&known.herd),
-            )
-            .unwrap_or(false)
-        });
-        let near = nearest(unknown, visible.map(|(name, _)| name.as_str()));
-        let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
-        return Err(Status::not_found(format!(
-            "`{workspace}` has no scenario `{unknown}`{near}"
-        )));
-    }
 
     let mut chosen = deployment.with_downstream(
         scenarios
@@ -593,7 +612,7 @@ fn select_scenarios(
     {
         chosen.remove(name);
     }
-    Ok(deployment.with_parts(chosen))
+    deployment.with_parts(chosen)
 }
 
 /// Adds the audit record for manually started runs. `during` describes their intervals.

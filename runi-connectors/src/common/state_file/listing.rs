@@ -1,5 +1,6 @@
 //! Lists the files of an output, on the local disk or in an object store.
 
+use crate::common::confined::{ConfinementError, confined_path};
 use crate::object::{ObjectStores, wait};
 use chrono::{DateTime, Utc};
 use futures::TryStreamExt;
@@ -97,12 +98,39 @@ pub(crate) fn list_directory(
 ) -> Result<Vec<ListedFile>, StorageError> {
     let mut files = match remote_address(directory) {
         Some(address) => list_objects(stores, address)?,
-        None => list_local(directory)?,
+        None => list_local(directory, |_| Ok(()))?,
     };
 
-    let is_hidden = |name: &str| name.split('/').any(|part| part.starts_with(['.', '_']));
-    files.retain(|file| !is_hidden(&file.name) || is_partition_file(&file.name));
+    files.retain(is_visible);
     Ok(files)
+}
+
+/// As [`list_directory`], but fails for a link or a special file. Other readers follow links, and
+/// would find rows that are not in the listing.
+pub(crate) fn list_confined_directory(
+    stores: &ObjectStores,
+    directory: &Path,
+) -> Result<Vec<ListedFile>, StorageError> {
+    if remote_address(directory).is_some() {
+        return list_directory(stores, directory);
+    }
+
+    let is_ignored = |part: &str| part.starts_with('_') && !part.contains('=');
+    let mut files = list_local(directory, |path| {
+        if !display_path(directory, path).split('/').any(is_ignored) {
+            confined_path(directory, path.strip_prefix(directory).unwrap_or(path))
+                .map_err(ConfinementError::into_invalid_content)?;
+        }
+        Ok(())
+    })?;
+
+    files.retain(is_visible);
+    Ok(files)
+}
+
+fn is_visible(file: &ListedFile) -> bool {
+    let mut parts = file.name.split('/');
+    !parts.any(|part| part.starts_with(['.', '_'])) || is_partition_file(&file.name)
 }
 
 fn list_objects(stores: &ObjectStores, address: &str) -> Result<Vec<ListedFile>, StorageError> {
@@ -190,13 +218,18 @@ pub(super) fn is_in_partition(name: &str) -> bool {
 }
 
 /// Tolerates entries that disappear, because the caller may not hold the lock of the output.
-fn list_local(directory: &Path) -> Result<Vec<ListedFile>, StorageError> {
+/// `check` can reject the path of an entry.
+fn list_local(
+    directory: &Path,
+    check: impl Fn(&Path) -> Result<(), StorageError>,
+) -> Result<Vec<ListedFile>, StorageError> {
     let mut files = Vec::new();
     let mut pending = vec![directory.to_owned()];
 
     while let Some(next) = pending.pop() {
         for entry in entries(&next)? {
             let path = entry.path();
+            check(&path)?;
             let Some(found) = stat(&path)? else {
                 continue;
             };

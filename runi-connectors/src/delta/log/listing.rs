@@ -1,13 +1,15 @@
 //! Lists a local directory like an object store does, but never skips a file because of an error.
 
+use crate::common::confined::link_error;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, Result};
-use runi_io::path::stat;
+use runi_io::source::DELTA_LOG;
 use runi_io::{StorageError, if_found};
+use std::error::Error;
 use std::fs::{self, ReadDir};
 use std::path::{Path, PathBuf};
 
-/// A lazy, recursive listing in no particular order. It follows links.
+/// A lazy, recursive listing in no particular order. It does not follow links.
 pub(super) struct Listing {
     /// The directories that are not opened yet.
     pending: Vec<PathBuf>,
@@ -54,9 +56,15 @@ impl Listing {
                 continue;
             }
 
-            let Some(found) = stat(&path).map_err(store_error)? else {
+            let found = if_found(path.symlink_metadata()).map_err(StorageError::io("read", &path));
+            let Some(found) = found.map_err(store_error)? else {
                 continue;
             };
+            // Skipping a link in the log could hide a version.
+            if found.is_symlink() && path.parent().is_some_and(|it| it.ends_with(DELTA_LOG)) {
+                return Err(store_error(link_error(path)));
+            }
+
             // Only the log is listed from an offset, and its versions are not in subdirectories.
             if found.is_dir() && self.offset.is_none() {
                 self.pending.push(path);
@@ -84,7 +92,7 @@ impl Iterator for Listing {
     }
 }
 
-fn store_error(error: StorageError) -> object_store::Error {
+pub(super) fn store_error(error: impl Error + Send + Sync + 'static) -> object_store::Error {
     object_store::Error::Generic {
         store: "LocalFileSystem",
         source: Box::new(error),

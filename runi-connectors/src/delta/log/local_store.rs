@@ -1,4 +1,5 @@
-//! The object store of local tables. It differs from [`LocalFileSystem`] in how it lists files.
+//! The object store of local tables. It differs from [`LocalFileSystem`] in how it lists files,
+//! and in that it only accesses the regular files in the directory of its table.
 //!
 //! That store omits a file whose `stat` fails. In the log, this would hide a version, and a vacuum
 //! would delete its files. This store reports the error.
@@ -7,9 +8,13 @@
 //! but a directory can only be read as a whole, and a stream adds millions of entries. This store
 //! probes for the names that can follow the checkpoint instead.
 
-use super::listing::Listing;
+use super::listing::{Listing, store_error};
+use super::wrapped;
+use crate::common::confined::{ConfinementError, confined_path};
+use crate::delta::references::path_in_table;
 use async_trait::async_trait;
 use bytes::Bytes;
+use deltalake_core::{DeltaResult, DeltaTableError};
 use futures::stream::{self, BoxStream, StreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -18,41 +23,69 @@ use object_store::{
     PutMultipartOptions, PutOptions, PutPayload, PutResult, RenameOptions, Result,
 };
 use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::{fmt, io};
+use url::Url;
 
 /// A log with fewer versions is listed.
 const LONG: u64 = 1000;
 /// The log ends where this many entries in a row are missing.
 const GAP: u64 = 100;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct LocalStore {
-    files: LocalFileSystem,
+    files: Arc<LocalFileSystem>,
+    table: PathBuf,
     /// The newest version that the caller needs.
     last: Option<u64>,
 }
 
 impl LocalStore {
-    pub(super) fn until(last: Option<u64>) -> Self {
-        Self {
-            files: LocalFileSystem::new(),
+    pub(super) fn new(table: &Url, last: Option<u64>) -> DeltaResult<Self> {
+        // The library also parses the URL again, which resolves `..`.
+        let url = Url::parse(table.as_str()).map_err(wrapped)?;
+        let table = url
+            .to_file_path()
+            .map_err(|()| DeltaTableError::generic(format!("`{url}` is not a local path")))?;
+
+        Ok(Self {
+            files: Arc::new(LocalFileSystem::new()),
+            table,
             last,
-        }
+        })
     }
 
-    /// Opening a pipe would block forever, and a device may be endless.
-    fn check_regular(&self, location: &Path) -> Result<()> {
-        let path = self.files.path_to_filesystem(location)?;
-        let found = path.metadata();
-        if !found.is_ok_and(|found| !found.is_file() && !found.is_dir()) {
-            return Ok(());
-        }
+    /// Rejects a path that is not a regular file or a directory of the table, unless it is missing.
+    fn confine(&self, path: PathBuf) -> Result<PathBuf> {
+        // The kernel resolves links to the table, and the absolute path of a sidecar may have others.
+        let name = match path.strip_prefix(&self.table) {
+            Ok(name) => Some(name.to_owned()),
+            Err(_) => {
+                let real = self.table.canonicalize();
+                let table = real.as_ref().unwrap_or(&self.table);
+                path_in_table(table, &path.to_string_lossy()).map(PathBuf::from)
+            }
+        };
+        let Some(name) = name else {
+            return Err(store_error(ConfinementError::Outside(path)));
+        };
 
-        let why = format!("`{}` is not a regular file", path.display());
-        Err(object_store::Error::Generic {
-            store: "LocalFileSystem",
-            source: Box::new(io::Error::new(io::ErrorKind::InvalidInput, why)),
-        })
+        confined_path(&self.table, &name).map_err(store_error)?;
+        Ok(path)
+    }
+
+    fn check(&self, location: &Path) -> Result<()> {
+        self.confine(self.files.path_to_filesystem(location)?)
+            .map(drop)
+    }
+
+    fn directory(&self, prefix: Option<&Path>) -> Result<PathBuf> {
+        // Only the paths of files can be converted, so convert a child of the directory.
+        let child = prefix.cloned().unwrap_or_default().join("_");
+        let mut directory = self.files.path_to_filesystem(&child)?;
+        directory.pop();
+        self.confine(directory)
     }
 
     fn list_after(
@@ -60,13 +93,8 @@ impl LocalStore {
         prefix: Option<&Path>,
         offset: Option<&Path>,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        // Only the paths of files can be converted, so convert a child of the directory.
-        let child = prefix.cloned().unwrap_or_default().join("_");
-        match self.files.path_to_filesystem(&child) {
-            Ok(mut directory) => {
-                directory.pop();
-                stream::iter(Listing::new(directory, offset.cloned())).boxed()
-            }
+        match self.directory(prefix) {
+            Ok(directory) => stream::iter(Listing::new(directory, offset.cloned())).boxed(),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
@@ -146,7 +174,13 @@ impl ObjectStore for LocalStore {
 
     /// Only a vacuum uses this, to find orphans. It merely keeps a file that is omitted.
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.files.list_with_delimiter(prefix).await
+        self.directory(prefix)?;
+
+        let mut found = self.files.list_with_delimiter(prefix).await?;
+        let (files, directories) = (&mut found.objects, &mut found.common_prefixes);
+        files.retain(|file| self.check(&file.location).is_ok());
+        directories.retain(|directory| self.directory(Some(directory)).is_ok());
+        Ok(found)
     }
 
     async fn put_opts(
@@ -155,6 +189,7 @@ impl ObjectStore for LocalStore {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
+        self.check(location)?;
         self.files.put_opts(location, payload, options).await
     }
 
@@ -163,16 +198,17 @@ impl ObjectStore for LocalStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
+        self.check(location)?;
         self.files.put_multipart_opts(location, options).await
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.check_regular(location)?;
+        self.check(location)?;
         self.files.get_opts(location, options).await
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        self.check_regular(location)?;
+        self.check(location)?;
         self.files.get_ranges(location, ranges).await
     }
 
@@ -180,14 +216,24 @@ impl ObjectStore for LocalStore {
         &self,
         locations: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        self.files.delete_stream(locations)
+        let store = self.clone();
+        let confined = locations.map(move |location| -> Result<Path> {
+            let location = location?;
+            store.check(&location)?;
+            Ok(location)
+        });
+        self.files.delete_stream(confined.boxed())
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.check(from)?;
+        self.check(to)?;
         self.files.copy_opts(from, to, options).await
     }
 
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
+        self.check(from)?;
+        self.check(to)?;
         self.files.rename_opts(from, to, options).await
     }
 }

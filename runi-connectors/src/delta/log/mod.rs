@@ -6,6 +6,7 @@ mod local_store;
 
 pub(crate) use cached_store::LogFiles;
 
+use crate::common::confined::confined_file;
 use crate::object::{self, ObjectStores};
 use buoyant_kernel::Error as KernelError;
 use bytes::Bytes;
@@ -131,13 +132,12 @@ fn with_damaged_entry(table: &Path, error: DeltaTableError) -> DeltaTableError {
     versions.sort_unstable();
 
     let is_damaged = |entry: &String| {
-        let path = table.join(entry);
-        path.is_file()
-            && std::fs::read(&path).is_ok_and(|text| {
-                let mut actions =
-                    serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
-                actions.any(|action| action.is_err())
-            })
+        let path = confined_file(table, entry).ok();
+        let text = path.and_then(|path| std::fs::read(path).ok());
+        text.is_some_and(|text| {
+            let mut actions = serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
+            actions.any(|action| action.is_err())
+        })
     };
     match versions.into_iter().rev().map(entry_name).find(is_damaged) {
         Some(entry) => DeltaTableError::generic(format!(
@@ -232,7 +232,7 @@ fn open(
     match remote_address(table) {
         Some(address) => connect(stores, address, &url, files),
         None => DeltaTableBuilder::from_url(url.clone())?
-            .with_storage_backend(Arc::new(LocalStore::until(last)), url)
+            .with_storage_backend(Arc::new(LocalStore::new(&url, last)?), url)
             .build(),
     }
 }

@@ -1,6 +1,7 @@
 //! Tables on the local disk. A commit is a hard link, so that two writers cannot make the same one.
 
 use super::{EntryId, ExpectedFiles, FilePlacement, TableStorage, not_empty};
+use crate::common::confined::confined_file;
 use crate::delta::data_file::file_id;
 use crate::delta::state::STATE_FILES;
 use runi_io::path::{FileId, exists, stat, sync_directory, sync_parent};
@@ -10,7 +11,7 @@ use runi_io::{StorageError, if_found};
 use runi_model::ir::Compression;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
 pub(super) struct LocalTableStorage<'a>(pub(super) &'a Path);
@@ -35,23 +36,7 @@ impl LocalTableStorage<'_> {
     /// The path of a file that a commit moves. Names come from the commit journal, so this rejects
     /// any that could lead out of the table.
     fn confined_path(&self, name: &str) -> Result<PathBuf, StorageError> {
-        let path = self.0.join(name);
-        let is_relative = !name.is_empty()
-            && Path::new(name)
-                .components()
-                .all(|part| matches!(part, Component::Normal(_)));
-        let has_link = path
-            .ancestors()
-            .take_while(|ancestor| *ancestor != self.0)
-            .any(Path::is_symlink);
-        if is_relative && !has_link {
-            return Ok(path);
-        }
-
-        Err(StorageError::io("write", path)(io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            "the files of a Delta table must be inside its directory, without symbolic links",
-        )))
+        confined_file(self.0, name).map_err(|error| error.into_io("write", self.0))
     }
 }
 
@@ -97,7 +82,8 @@ impl TableStorage for LocalTableStorage<'_> {
     }
 
     fn open(&self, name: &str, _: u64) -> Result<DataFile, StorageError> {
-        DataFile::at(&self.0.join(name), Compression::None)
+        let path = confined_file(self.0, name).map_err(|error| error.into_io("read", self.0))?;
+        DataFile::at(&path, Compression::None)
     }
 
     fn has(&self, name: &str) -> Result<bool, StorageError> {

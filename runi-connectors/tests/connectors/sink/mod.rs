@@ -3,6 +3,7 @@
 // These tests need the links, permissions and signals of Unix.
 #![cfg(unix)]
 mod commit;
+mod confinement;
 mod crash;
 mod delta;
 mod delta_distributed;

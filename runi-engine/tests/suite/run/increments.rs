@@ -257,8 +257,9 @@ fn a_filter_on_a_table_whose_key_only_warns_needs_a_decision() {
     };
 
     for since in ["last", "at"] {
-        let table =
-            format!(r#"@source(type=delta, path="orders", contract=Order, since={since}) as src"#);
+        let table = format!(
+            r#"@source(type=delta, path="s3://shop/orders", contract=Order, since={since}) as src"#
+        );
         with_warning_key(&table, &[OPEN], MERGE).assert_rejected(&["E0421", "only warns"]);
         with_warning_key(&table, &[], MERGE).assert_accepted();
         for retract in [true, false] {

@@ -447,6 +447,37 @@ fn a_damaged_state_stops_readers_until_the_file_is_written_again() {
 }
 
 #[test]
+fn a_data_file_is_read_only_if_its_table_has_no_labels() {
+    for (labels, folder) in [(LABELS, ""), (LABELS, "_change_data/"), ("", "")] {
+        let people = People::new(ONE_FILE, DELTA, "");
+        people.declare("Person", labels);
+        people.declare("Stored", labels);
+        people.load(1, Resolution::Strict);
+
+        let mut files = people.files_in("out/people").into_iter();
+        let file = files.find(|path| path.extension().is_some_and(|it| it == "parquet"));
+        let path = format!("out/people/{folder}one.parquet");
+        let copy = people.fixture.path(&path);
+        std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        std::fs::copy(file.unwrap(), &copy).unwrap();
+
+        // The reader knows nothing about the writer.
+        let source = format!("@source(type=parquet, path=\"{path}\", contract=Open)");
+        let sink = r#"@sink(type=csv, path="public.csv")"#;
+        people.fixture.write(
+            "features/load.dsl",
+            format!("Feature: Export\n\nScenario: Export\n  {source}\n  {sink}\n"),
+        );
+
+        if labels.is_empty() {
+            assert_eq!(people.export().unwrap(), ["ann@example.com"]);
+        } else {
+            people.assert_export_refused("part of the Delta table `out/people`");
+        }
+    }
+}
+
+#[test]
 fn rows_whose_state_was_deleted_are_not_read() {
     for (location, mode, state) in [
         (FILE, "", "out/_runi"),

@@ -14,6 +14,7 @@ impl Model {
         let workload = self.workload;
         self.disturbance = self.disturbance.max(self.disturbance_by(index, foreign));
         self.is_journal_outdated |= foreign != Foreign::BackUp;
+        self.has_former_locations |= foreign == Foreign::Rename;
 
         let table = &mut self.tables[index];
         let backup = table.backup.clone();

@@ -65,6 +65,8 @@ pub(super) struct Model {
     was_renamed: bool,
     /// Whether the workspace or a scenario has ever had another name.
     has_former_names: bool,
+    /// Whether a table has ever had another location.
+    has_former_locations: bool,
 }
 
 impl Model {
@@ -86,6 +88,7 @@ impl Model {
             counts_may_be_unknown: false,
             was_renamed: false,
             has_former_names: false,
+            has_former_locations: false,
         }
     }
 

@@ -206,7 +206,14 @@ impl Model {
         let input = cells(&self.rows()[0], 2);
         match &report.failure {
             Some(failure) => {
-                let is_explained = input.is_empty() || self.disturbance == Disturbance::Present;
+                // A table at a new location may never have had the rows that the reader would lose.
+                let has_fewer_rows = |day| of_day(&input, day).len() < of_day(summary, day).len();
+                let is_other_source = self.has_former_locations
+                    && failure.message.contains("from other sources")
+                    && failure.run.day.is_some_and(has_fewer_rows);
+
+                let is_explained =
+                    input.is_empty() || self.disturbance == Disturbance::Present || is_other_source;
                 require(is_explained, "the history explains each error", failure)?;
             }
             None => check_requested(command, true, 0, report)?,
