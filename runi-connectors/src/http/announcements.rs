@@ -16,13 +16,9 @@ const TOTAL_HEADERS: [(&str, TotalUnit); 6] = [
 ];
 
 /// The headers that lead to the next page, in lower case, without punctuation and the prefix `X-`.
-const NEXT_PAGE_HEADERS: [&str; 5] = [
-    "continuationtoken",
-    "nextcursor",
-    "nextpage",
-    "nextpagetoken",
-    "nexttoken",
-];
+const NEXT_PAGE_HEADERS: [&str; 4] = ["nextcursor", "nextpage", "nextpagetoken", "nexttoken"];
+/// After the first page, this header may only repeat the request.
+const CURSOR_HEADER: &str = "continuationtoken";
 
 /// What one response says about the next page. The two fields can contradict each other.
 #[derive(Default)]
@@ -45,7 +41,7 @@ impl NextPageSigns {
             PageHint::Detect => Self {
                 announced_by: next_link(headers)
                     .map(|_| "Link".to_owned())
-                    .or_else(|| next_page_header(headers).filter(|_| is_first_page))
+                    .or_else(|| next_page_header(headers, is_first_page))
                     .or_else(|| envelope?.sign_of_next_page(is_first_page)),
                 has_more: envelope.and_then(|it| it.has_more()),
             },
@@ -264,10 +260,12 @@ impl<'a> Totals<'a> {
 }
 
 /// The name of a header such as `X-Next-Page` that has a value.
-fn next_page_header(headers: &HeaderMap) -> Option<String> {
+fn next_page_header(headers: &HeaderMap, is_first_page: bool) -> Option<String> {
     let name = headers.keys().map(|name| name.as_str()).find(|name| {
-        NEXT_PAGE_HEADERS.contains(&normalized(name.trim_start_matches("x-")).as_str())
-            && header_token(headers, name).is_some()
+        let bare_name = normalized(name.trim_start_matches("x-"));
+        let is_named = NEXT_PAGE_HEADERS.contains(&bare_name.as_str())
+            || (is_first_page && bare_name == CURSOR_HEADER);
+        is_named && header_token(headers, name).is_some()
     })?;
     Some(name.to_owned())
 }

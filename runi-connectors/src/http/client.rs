@@ -12,9 +12,9 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use ureq::Body;
 use ureq::http::header::{DATE, LOCATION, RETRY_AFTER};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use ureq::{Body, Timeout};
 use url::{Origin, Url};
 
 const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(7);
@@ -43,6 +43,9 @@ pub(super) enum RequestError {
     Redirect,
     #[error("{0}; {RETRY_HINT}")]
     Transport(String),
+    /// The request did not reach the server.
+    #[error("{0}; {RETRY_HINT}")]
+    Refused(String),
     #[error("the response cannot be stored: {0}")]
     Disk(#[from] io::Error),
     #[error("the run was interrupted")]
@@ -62,8 +65,6 @@ pub(super) struct ApiResponse {
     /// The address after all redirects.
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
-    /// Whether the server may have processed an earlier attempt, whose response was lost.
-    pub(super) follows_lost_response: bool,
     /// The origin that receives secrets, if another server has sent or chosen this response. Its
     /// links must not lead there.
     pub(super) forbidden_origin: Option<Origin>,
@@ -136,28 +137,31 @@ impl<'a> ApiClient<'a> {
         &self.first_url
     }
 
-    /// Appends the body of a successful response to `spool`.
+    /// Appends the body of a successful response to `spool`. Calls `on_lost_response` after each
+    /// transient failure of a request that the server may have processed.
     pub(super) fn get(
         &self,
         url: &Url,
         spool: &mut ResponseSpool,
+        mut on_lost_response: impl FnMut(),
     ) -> Result<ApiResponse, RequestError> {
         let start = spool.size();
         let mut backoff = RETRY.backoff();
-        let mut follows_lost_response = false;
 
         loop {
-            let (error, retry_after) = match self.attempt(url.clone(), spool) {
-                Ok(response) => {
-                    return Ok(ApiResponse {
-                        follows_lost_response,
-                        ..response
-                    });
-                }
+            let mut is_redirected = false;
+            let (error, retry_after) = match self.attempt(url.clone(), spool, &mut is_redirected) {
+                Ok(response) => return Ok(response),
                 Err(AttemptError::Permanent(error)) => return Err(error),
                 Err(AttemptError::Transient { error, retry_after }) => (error, retry_after),
             };
-            follows_lost_response |= !matches!(error, RequestError::Throttled(_));
+
+            // A server that has sent a redirect has processed the request, whatever follows. A 503
+            // is no refusal, because proxies also send it after a timeout, even with `Retry-After`.
+            let is_refused = matches!(error, RequestError::Throttled(_) | RequestError::Refused(_));
+            if is_redirected || !is_refused {
+                on_lost_response();
+            }
 
             if retry_after > MAX_RETRY_AFTER {
                 return Err(RequestError::RateLimited(retry_after));
@@ -176,6 +180,7 @@ impl<'a> ApiClient<'a> {
         &self,
         mut url: Url,
         spool: &mut ResponseSpool,
+        is_redirected: &mut bool,
     ) -> Result<ApiResponse, AttemptError<RequestError>> {
         let origin = self.first_url.origin();
         let mut withholds_secrets = false;
@@ -192,11 +197,13 @@ impl<'a> ApiClient<'a> {
                     return Ok(ApiResponse {
                         url,
                         headers: head.headers,
-                        follows_lost_response: false,
                         forbidden_origin: withholds_secrets.then_some(origin),
                     });
                 }
-                301..=303 | 307 | 308 => url = redirect(&url, &head.headers)?,
+                301..=303 | 307 | 308 => {
+                    *is_redirected = true;
+                    url = redirect(&url, &head.headers)?;
+                }
                 _ => return Err(status_error(head.status, &head.headers)),
             }
         }
@@ -225,6 +232,9 @@ impl<'a> ApiClient<'a> {
             }
             _ if error.to_string().contains("certificate") => {
                 RequestError::Transport(error.to_string()).into()
+            }
+            _ if is_connect_error(&error) => {
+                AttemptError::transient(RequestError::Refused(error.to_string()))
             }
             _ => AttemptError::transient(RequestError::Transport(error.to_string())),
         })
@@ -296,6 +306,17 @@ impl<'a> ApiClient<'a> {
             return Err(RequestError::Interrupted);
         }
         Ok(())
+    }
+}
+
+/// Whether the error shows that no request was sent.
+fn is_connect_error(error: &ureq::Error) -> bool {
+    match error {
+        ureq::Error::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+        ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect)
+        | ureq::Error::HostNotFound
+        | ureq::Error::ConnectionFailed => true,
+        _ => false,
     }
 }
 

@@ -5,6 +5,7 @@ mod announcements;
 mod client;
 mod envelope;
 mod pagination;
+mod replay;
 mod spool;
 
 use crate::SecretResolver;
@@ -106,9 +107,10 @@ impl HttpConnector {
     ) -> Result<Arc<Download>, StorageError> {
         let client = ApiClient::new(spec, request, |reference| self.secret(reference))?;
         let mut downloads = 1;
+        let mut lost_page = None;
 
         loop {
-            match self.download_once(spec, request, &client)? {
+            match self.download_once(spec, request, &client, &mut lost_page)? {
                 DownloadOutcome::Complete(download) => return Ok(download),
                 DownloadOutcome::Disrupted(cause) if downloads < MAX_DOWNLOADS => {
                     tracing::info!(%cause, "restarting the download");
@@ -122,14 +124,18 @@ impl HttpConnector {
         }
     }
 
+    /// `lost_page` is set once records have been discarded because of a lost response. If a restart
+    /// then finds none, the first address was a cursor that the earlier download has used up.
     fn download_once(
         &self,
         spec: &SourceSpec<'_>,
         request: &HttpRequest,
         client: &ApiClient<'_>,
+        lost_page: &mut Option<u64>,
     ) -> Result<DownloadOutcome, StorageError> {
         let address = spec.location.path.as_str();
         let io_error = |error| StorageError::io("read", address)(error);
+        let lost_error = |page| io_error(io::Error::other(Disruption::LostPage(page)));
         let page_error = |error: PageError| StorageError::BadShape {
             code: UNREAD_PAGE.id,
             source_name: spec.name.to_owned(),
@@ -149,11 +155,11 @@ impl HttpConnector {
 
         while let Some(url) = next {
             let start = spool.size();
-            let response = match client.get(&url, &mut spool) {
+            let response = match client.get(&url, &mut spool, || paginator.note_lost_response()) {
                 Ok(response) => response,
                 Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
-                    return Err(no_input(spec));
+                    return Err(lost_page.map_or_else(|| no_input(spec), lost_error));
                 }
                 Err(RequestError::Status(status)) if paginator.ends_with(status) => break,
                 Err(error) => {
@@ -169,14 +175,24 @@ impl HttpConnector {
                 Step::Next(url) => Some(url),
                 Step::End => None,
                 Step::PastEnd => break,
-                // If the first address is itself a scroll cursor, a restart would not rewind it.
-                Step::Disrupted(cause) if url == *client.first_url() => {
-                    return Err(io_error(io::Error::other(cause)));
-                }
                 Step::Disrupted(cause) => return Ok(DownloadOutcome::Disrupted(cause)),
             };
             pages.push(range);
             spool.append(b"\n").map_err(io_error)?;
+        }
+
+        let replay_log = paginator.replay_log();
+        if let Some(page) = lost_page.filter(|_| !replay_log.has_records()) {
+            return Err(lost_error(page));
+        }
+        if let Some(page) = replay_log.doubtful_page()
+            && !replays_checkpoint(spec, client, &paginator, &mut spool)?
+        {
+            if replay_log.starts_in_scroll() {
+                return Err(lost_error(page));
+            }
+            *lost_page = replay_log.has_records().then_some(page);
+            return Ok(DownloadOutcome::Disrupted(Disruption::LostPage(page)));
         }
 
         let download = Arc::new(Download {
@@ -207,6 +223,33 @@ impl HttpConnector {
         let value = password(reference, &SecretOrigins::from_iter(origin), &self.root)?;
         Ok(String::from_utf8_lossy(&value).trim().to_owned())
     }
+}
+
+/// Requests an earlier page again, and returns whether this proves that requests are idempotent.
+/// Its body follows the last page in `spool`, and is never decoded.
+fn replays_checkpoint(
+    spec: &SourceSpec<'_>,
+    client: &ApiClient<'_>,
+    paginator: &Paginator<'_>,
+    spool: &mut ResponseSpool,
+) -> Result<bool, StorageError> {
+    let Some(page) = paginator.replay_log().checkpoint() else {
+        return Ok(false);
+    };
+
+    let start = spool.size();
+    let response = match client.get(&page.address, spool, || ()) {
+        Ok(response) => response,
+        Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
+        Err(error) => {
+            tracing::info!(%error, "an earlier page cannot be requested again");
+            return Ok(false);
+        }
+    };
+
+    let body = read_body(spool, &(start..spool.size()));
+    let body = body.map_err(StorageError::io("read", spec.location.path.as_str()))?;
+    Ok(paginator.is_replay_of(page, &response, body.as_deref(), is_plain_json(spec)))
 }
 
 fn open(

@@ -9,6 +9,7 @@
 use super::announcements::{NextPageSigns, Totals, header_token};
 use super::client::ApiResponse;
 use super::envelope::{Envelope, token};
+use super::replay::{PageTrace, ReplayLog};
 use runi_http::next_link;
 use runi_io::RETRY_HINT;
 use runi_model::contract::Contract;
@@ -79,7 +80,7 @@ pub(super) enum PageError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Disruption {
     #[error(
-        "the response for page {0} was lost, and the scroll cursor may have moved past it; \
+        "the response for page {0} was lost, and its retry may have skipped a page; \
          {RETRY_HINT}"
     )]
     LostPage(u64),
@@ -106,8 +107,7 @@ pub(super) struct Paginator<'a> {
     contract: Option<&'a Contract>,
     /// The address of the latest request.
     current: Url,
-    /// Whether an earlier page had the same address, as with a scroll cursor.
-    is_address_reused: bool,
+    replay_log: ReplayLog,
     pages: u64,
     empty_pages: u64,
     /// The hashes of the earlier addresses, and of the records of the earlier pages.
@@ -153,7 +153,7 @@ impl<'a> Paginator<'a> {
             seen: HashSet::from([blake3::hash(first.as_str().as_bytes())]),
             last_records: HashSet::new(),
             current: first,
-            is_address_reused: false,
+            replay_log: ReplayLog::default(),
             pages: 0,
             empty_pages: 0,
             known_keys: HashSet::new(),
@@ -177,6 +177,44 @@ impl<'a> Paginator<'a> {
     pub(super) fn doubtful_next(&self) -> Option<String> {
         let is_confirmed = self.is_marked_last || self.totals.are_fulfilled();
         self.absent_next.clone().filter(|_| !is_confirmed)
+    }
+
+    pub(super) fn replay_log(&self) -> &ReplayLog {
+        &self.replay_log
+    }
+
+    /// Notes that the server may have processed the latest request more than once. This is
+    /// harmless if the request states its position.
+    pub(super) fn note_lost_response(&mut self) {
+        if matches!(
+            self.request.pagination,
+            Pagination::LinkHeader | Pagination::NextUrl(_) | Pagination::Cursor { .. }
+        ) {
+            self.replay_log.add_lost_response(self.pages + 1);
+        }
+    }
+
+    /// Whether `response`, from a second request for the address of `page`, is that page again.
+    pub(super) fn is_replay_of(
+        &self,
+        page: &PageTrace,
+        response: &ApiResponse,
+        body: Option<&[u8]>,
+        is_json: bool,
+    ) -> bool {
+        let body = body.map(trimmed);
+        let document = parse(body, is_json);
+        let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
+        let envelope = envelope.as_ref();
+
+        let is_empty = self.has_no_records(envelope, body);
+        let next = self.next_url(&page.address, response, envelope, false);
+        page.is_repeated_by(&PageTrace {
+            address: page.address.clone(),
+            next: next.ok().flatten(),
+            is_empty,
+            content: content_hash(envelope, body).filter(|_| !is_empty),
+        })
     }
 
     /// Whether a flag or the totals say that no more records follow.
@@ -207,15 +245,8 @@ impl<'a> Paginator<'a> {
         is_json: bool,
     ) -> Result<Step, PageError> {
         self.pages += 1;
-        let body = body.map(|body| {
-            body.strip_prefix(b"\xEF\xBB\xBF")
-                .unwrap_or(body)
-                .trim_ascii()
-        });
-        let document: Option<Value> = match body.filter(|_| is_json) {
-            Some([]) => Some(Value::Null),
-            body => body.and_then(|body| serde_json::from_slice(body).ok()),
-        };
+        let body = body.map(trimmed);
+        let document = parse(body, is_json);
         self.has_arrays |= document.as_ref().is_some_and(Value::is_array);
 
         let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
@@ -232,13 +263,10 @@ impl<'a> Paginator<'a> {
         let records = envelope.and_then(Envelope::records);
         self.has_root |= records.is_some();
         let is_blank = body.is_some_and(<[_]>::is_empty);
-        let omits_records = self.has_root && envelope.is_some();
-        let is_empty = records.map_or(is_blank || omits_records, <[_]>::is_empty);
+        let is_empty = self.has_no_records(envelope, body);
 
-        let content = records.and_then(|records| serde_json::to_vec(records).ok());
-        if let Some(content) = content.as_deref().or(body).filter(|_| !is_empty)
-            && !self.seen.insert(blake3::hash(content))
-        {
+        let content = content_hash(envelope, body).filter(|_| !is_empty);
+        if content.is_some_and(|hash| !self.seen.insert(hash)) {
             if !self.is_complete() {
                 return Err(PageError::Loop(self.pages));
             }
@@ -254,11 +282,16 @@ impl<'a> Paginator<'a> {
             self.absent_next = self.find_absent_next(&response.headers, envelope);
         }
 
-        let next = self.next_url(response, envelope, signs.announced_by.is_some());
-        let target = next.as_ref().ok().and_then(Option::as_ref);
-        if response.follows_lost_response && self.may_scroll(target, is_empty) {
-            return Ok(Step::Disrupted(Disruption::LostPage(self.pages)));
-        }
+        let announces_next = signs.announced_by.is_some();
+        let next = self.next_url(&self.current, response, envelope, announces_next);
+        let trace = PageTrace {
+            address: self.current.clone(),
+            next: next.as_ref().ok().and_then(Option::clone),
+            is_empty,
+            content,
+        };
+        self.replay_log.add_page(self.pages, trace);
+
         if let Some(total) = self.find_shift(records.unwrap_or_default()) {
             return Ok(Step::Disrupted(Disruption::Shifted(total)));
         }
@@ -272,18 +305,18 @@ impl<'a> Paginator<'a> {
         }
 
         // A response without a body is not the page that the previous one announced.
-        if signs.announced_by.is_some() || !is_blank {
-            let followed = next.as_ref().and_then(|_| self.next_field(envelope?));
+        if announces_next || !is_blank {
+            let followed = next.as_ref().and_then(|_| self.next_field(envelope));
             self.announced_by = signs.announced_by.or(followed);
         }
         self.step(next, signs.has_more, is_empty)
     }
 
-    /// Whether each request for the current address may return another page, so that a retry
-    /// skips one. The first address is taken to be a polled cursor if it has no records.
-    fn may_scroll(&self, next: Option<&Url>, is_empty: bool) -> bool {
-        let leads_to_itself = next == Some(&self.current);
-        self.is_address_reused || (leads_to_itself && (self.pages > 1 || !is_empty))
+    fn has_no_records(&self, envelope: Option<&Envelope<'_>>, body: Option<&[u8]>) -> bool {
+        let is_blank = body.is_some_and(<[_]>::is_empty);
+        let omits_records = self.has_root && envelope.is_some();
+        let records = envelope.and_then(Envelope::records);
+        records.map_or(is_blank || omits_records, <[_]>::is_empty)
     }
 
     /// Takes the records of a page, and returns the name of a total whose change has moved
@@ -368,12 +401,17 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// The name in `next=`, unless it is a field of a record, whose ID announces nothing.
-    fn next_field(&self, envelope: &Envelope<'_>) -> Option<String> {
-        let is_in_record =
-            |keys: &[String]| keys.starts_with(self.root) && envelope.get(keys).is_some();
+    /// The header or field that `next=` refers to, unless it belongs to a record in an array,
+    /// whose ID announces nothing.
+    fn next_field(&self, envelope: Option<&Envelope<'_>>) -> Option<String> {
+        let is_in_record = |keys: &[String]| {
+            keys.starts_with(self.root)
+                && keys.iter().any(|key| key.parse::<i64>().is_ok())
+                && envelope.is_some_and(|it| it.get(keys).is_some())
+        };
 
         match &self.request.pagination {
+            Pagination::LinkHeader => Some("Link".to_owned()),
             Pagination::NextUrl(keys) => Some(keys.join(".")),
             Pagination::Cursor { keys, .. } if !is_in_record(keys) => Some(keys.join(".")),
             _ => None,
@@ -394,8 +432,10 @@ impl<'a> Paginator<'a> {
         envelope.has_error() || replaces_record || (is_unfamiliar && is_message)
     }
 
+    /// The address that follows from the response to a request for `address`.
     fn next_url(
         &self,
+        address: &Url,
         response: &ApiResponse,
         envelope: Option<&Envelope<'_>>,
         announces_next: bool,
@@ -404,7 +444,7 @@ impl<'a> Paginator<'a> {
         let resolve = |target: String| {
             let is_url = target.contains(['/', '?']);
             let url = response.url.join(&target).ok().filter(|_| is_url);
-            let origins = [self.current.origin(), response.url.origin()];
+            let origins = [address.origin(), response.url.origin()];
             match url.filter(|url| origins.contains(&url.origin())) {
                 Some(url) if Some(url.origin()) == response.forbidden_origin => {
                     Err(PageError::LinkToSecrets)
@@ -422,19 +462,19 @@ impl<'a> Paginator<'a> {
             }
             Pagination::Cursor { keys, parameter } => {
                 let cursor = next_token(&response.headers, envelope?, keys)?;
-                Ok(cursor.map(|cursor| with_parameter(&self.current, parameter, &cursor)))
+                Ok(cursor.map(|cursor| with_parameter(address, parameter, &cursor)))
             }
             Pagination::PageNumber(parameter) => {
                 let envelope = envelope?;
-                let page = number_in(&self.current, parameter);
+                let page = number_in(address, parameter);
                 let has_next = self.count_records(envelope)? > 0
                     || announces_next
                     || (self.request.total.is_detect() && envelope.has_pages_after(page));
-                Ok(has_next.then(|| self.increased(parameter, 1)))
+                Ok(has_next.then(|| increased(address, parameter, 1)))
             }
             Pagination::Offset(parameter) => {
                 let records = self.count_records(envelope?)?;
-                Ok((records > 0).then(|| self.increased(parameter, records)))
+                Ok((records > 0).then(|| increased(address, parameter, records)))
             }
         }
     }
@@ -448,12 +488,6 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// The current address with a higher number in `parameter`.
-    fn increased(&self, parameter: &str, step: u64) -> Url {
-        let next = number_in(&self.current, parameter).saturating_add(step);
-        with_parameter(&self.current, parameter, &next.to_string())
-    }
-
     fn continue_at(&mut self, next: Url, is_empty: bool) -> Result<Url, PageError> {
         if self.pages >= MAX_PAGES || self.empty_pages >= MAX_EMPTY_PAGES {
             return Err(PageError::Endless(self.pages));
@@ -465,7 +499,6 @@ impl<'a> Paginator<'a> {
             return Err(PageError::Loop(self.pages + 1));
         }
 
-        self.is_address_reused = !is_new;
         self.current = next.clone();
         Ok(next)
     }
@@ -491,6 +524,33 @@ impl<'a> Paginator<'a> {
             None => Ok(()),
         }
     }
+}
+
+/// The body without a byte order mark and surrounding whitespace.
+fn trimmed(body: &[u8]) -> &[u8] {
+    body.strip_prefix(b"\xEF\xBB\xBF")
+        .unwrap_or(body)
+        .trim_ascii()
+}
+
+fn parse(body: Option<&[u8]>, is_json: bool) -> Option<Value> {
+    match body.filter(|_| is_json)? {
+        [] => Some(Value::Null),
+        body => serde_json::from_slice(body).ok(),
+    }
+}
+
+/// The hash of the records, or of the whole body if they cannot be told apart from it.
+fn content_hash(envelope: Option<&Envelope<'_>>, body: Option<&[u8]>) -> Option<blake3::Hash> {
+    let records = envelope.and_then(Envelope::records);
+    let content = records.and_then(|records| serde_json::to_vec(records).ok());
+    content.as_deref().or(body).map(blake3::hash)
+}
+
+/// The address with a higher number in `parameter`.
+fn increased(url: &Url, parameter: &str, step: u64) -> Url {
+    let next = number_in(url, parameter).saturating_add(step);
+    with_parameter(url, parameter, &next.to_string())
 }
 
 /// The number in a query parameter, or 0.

@@ -711,47 +711,127 @@ def test_a_misspelled_next_fails_or_warns(api, client):
 
 
 SCROLL = ", root=data, next=scroll, cursor=scroll"
+GATEWAY_TIMEOUT = (504, {}, "")
+PROXY_TIMEOUT = (503, {"Retry-After": 0}, "")
+THROTTLED = (429, {}, "")
+
+# The cursor in a response, from the number of its page and whether that is the last one.
+SCROLL_CURSORS = {
+    "same": lambda number, is_last: "same",
+    "ends": lambda number, is_last: None if is_last else "same",
+    "rotates": lambda number, is_last: None if is_last else f"c{number}",
+    "changes once": lambda number, is_last: "old" if number == 1 else "new",
+}
 
 
-def scroll(api, failure, failing_requests, size=PAGE_SIZE):
-    """A cursor that never changes. Each request advances it, unless it is throttled."""
-    start = 0
+def count_downloads(api):
+    return [query for query, _ in api.requests].count({})
+
+
+def scroll(api, failure, fails, size=PAGE_SIZE, cursor="same", past_end=None):
+    """Each request advances the scroll, whatever its cursor is, unless it is refused.
+    `fails` takes the number of a request and that of its page."""
+    number = 1
 
     def respond(query):
-        nonlocal start
-        fails = len(api.requests) in failing_requests
-        if not (fails and failure[0] == 429):
-            start = start + size if "scroll" in query else 0
-        body = {"data": RECORDS[start : start + size], "scroll": "same"}
-        return failure if fails else body
+        nonlocal number
+        own = number + 1 if "scroll" in query else 1
+        is_failure = fails(len(api.requests), own)
+        if not (is_failure and failure == THROTTLED):
+            number = own
+        if is_failure:
+            return failure
+
+        records = RECORDS[(own - 1) * size : own * size]
+        next = SCROLL_CURSORS[cursor](own, own * size >= len(RECORDS))
+        body = {"data": records, "scroll": next}
+        return body if records else past_end or body
 
     api.respond = respond
 
 
 @pytest.mark.parametrize(
     "failure",
-    [(504, {}, ""), (200, {"Content-Length": 99}, "{"), (429, {}, "")],
-    ids=["timeout", "truncated", "throttled"],
+    [GATEWAY_TIMEOUT, (200, {"Content-Length": 99}, "{"), THROTTLED, PROXY_TIMEOUT],
+    ids=["timeout", "truncated", "throttled", "unavailable"],
 )
 @pytest.mark.parametrize(("failing", "size"), [(2, 3), (3, 3), (2, 4)])
 def test_a_retry_skips_no_page_of_a_scroll(api, client, failure, failing, size):
-    scroll(api, failure, [failing], size)
+    scroll(api, failure, lambda request, _: request == failing, size)
     client.define(api.url, SCROLL)
 
     assert client.records() == RECORDS
-    downloads = [query for query, _ in api.requests].count({})
-    assert downloads == (1 if failure[0] == 429 else 2)
+    assert count_downloads(api) == (1 if failure == THROTTLED else 2)
 
 
-@pytest.mark.parametrize(
-    ("query", "failing"), [("", [2, 5, 8]), ("?scroll=same", [1])], ids=["new", "open"]
-)
-def test_a_scroll_that_cannot_be_read_again_fails(api, client, query, failing):
-    scroll(api, (504, {}, ""), failing)
+@pytest.mark.parametrize("cursor", SCROLL_CURSORS)
+@pytest.mark.parametrize(("failing", "size"), [(2, 3), (3, 3), (2, 1), (3, 1), (6, 1)])
+def test_a_scroll_restarts_whatever_its_cursors_are(api, client, cursor, failing, size):
+    scroll(api, GATEWAY_TIMEOUT, lambda request, _: request == failing, size, cursor)
+    client.define(api.url, SCROLL)
+
+    assert client.records() == RECORDS
+    assert count_downloads(api) == 2
+
+
+def test_a_scroll_restarts_if_the_retry_finds_it_closed(api, client):
+    scroll(api, GATEWAY_TIMEOUT, lambda request, _: request == 3, 3, "ends", NOT_FOUND)
+    client.define(api.url, SCROLL)
+
+    assert client.records() == RECORDS
+
+
+def test_a_refusal_after_a_redirect_skips_no_page_of_a_scroll(api, client):
+    with Api() as other:
+        other.respond = lambda query: THROTTLED
+        redirect = (302, {"Location": other.url}, "")
+        scroll(api, redirect, lambda request, _: request == 2)
+        client.define(api.url, SCROLL)
+
+        assert client.records() == RECORDS
+        other.shutdown()
+
+
+@pytest.mark.parametrize("query", ["", "?scroll=same"], ids=["new", "open"])
+def test_a_scroll_that_cannot_be_read_again_fails(api, client, query):
+    scroll(api, GATEWAY_TIMEOUT, lambda _, page: page == 2)
     client.define(api.url + query, SCROLL)
 
     client.fails("was lost", "@retry")
     assert client.process.returncode == 4
+    assert count_downloads(api) == (0 if query else 3)
+
+
+@pytest.mark.parametrize("past_end", [None, NOT_FOUND], ids=["empty", "404"])
+def test_a_restart_that_finds_the_scroll_used_up_fails(api, client, past_end):
+    scroll(api, GATEWAY_TIMEOUT, lambda _, page: page == 3, 1, "rotates", past_end)
+    client.define(f"{api.url}?scroll=c1", SCROLL)
+
+    client.fails("was lost", "@retry")
+
+
+@pytest.mark.parametrize("volatile", [None, "records", "cursors"])
+def test_a_long_download_from_a_flaky_server_does_not_restart(api, client, volatile):
+    records = [{"id": id} for id in range(1, 101)]
+
+    def respond(query):
+        request = len(api.requests)
+        if request % 20 == 2:
+            return 502, {}, ""
+
+        at = int(query.get("after", "0").split("-")[0])
+        record = records[at] | {"served": request if volatile == "records" else 0}
+        cursor = f"{at + 1}-{request if volatile == 'cursors' else 0}"
+        return {"data": [record], "next": cursor if at + 1 < len(records) else None}
+
+    api.respond = respond
+    client.write(
+        "contracts/item.contract", "Contract: Item\n  id  int64\n  served  int64\n"
+    )
+    client.define(api.url, ", root=data, next=next, cursor=after")
+
+    assert [{"id": it["id"]} for it in client.records()] == records
+    assert count_downloads(api) == 1
 
 
 def changing(api, changes):
@@ -841,6 +921,43 @@ def test_a_fulfilled_total_marks_the_last_page(
         assert client.records() == RECORDS
     else:
         client.fails("does not end" if is_repeated else "400")
+
+
+@pytest.mark.parametrize("is_repeated", [False, True], ids=["400", "repeated"])
+@pytest.mark.parametrize(
+    ("arguments", "announce"),
+    [
+        (", page=page", lambda next: {"X-Next-Page": next}),
+        (", next=link", lambda next: {"Link": f'<?page={next}>; rel="next"'}),
+        (", more=none", lambda next: {"Link": f'<?page={next}>; rel="next"'}),
+        (", next=Resume, cursor=page, total=total", lambda next: {"Resume": next}),
+    ],
+    ids=["header", "link", "link without detection", "named total"],
+)
+def test_a_capped_total_does_not_end_announced_pages(
+    api, client, arguments, announce, is_repeated
+):
+    pages = [
+        (200, announce(2), {"total": 5, "data": RECORDS[:3]}),
+        (200, announce(3), {"total": 5, "data": RECORDS[3:5]}),
+    ]
+
+    serve(api, client, arguments, [*pages, pages[1] if is_repeated else (400, {}, "")])
+    client.fails("does not end" if is_repeated else "400")
+
+    serve(api, client, arguments, [*pages, {"total": 5, "data": RECORDS[5:]}])
+    assert client.records() == RECORDS
+
+
+def test_a_capped_total_does_not_end_the_cursor_of_a_whole_document(api, client):
+    pages = {
+        "1": {"id": 1, "items": RECORDS[:3], "total": 5, "onward": 2},
+        "2": {"id": 2, "items": RECORDS[3:5], "total": 5, "onward": 3},
+    }
+    api.respond = lambda query: pages.get(query["page"], (400, {}, ""))
+    client.define(f"{api.url}?page=1", ", next=onward, cursor=page")
+
+    client.fails("400")
 
 
 @pytest.mark.parametrize(
