@@ -1,7 +1,6 @@
 //! Reads and changes the files of a workspace.
 
 use crate::error::CommandError;
-use crate::interrupt;
 use crate::shell::Shell;
 use runi_model::diagnostics::nearest;
 use runi_model::ir::scheme;
@@ -50,7 +49,6 @@ pub(crate) fn read_or_empty(path: &Path) -> Result<String, CommandError> {
 }
 
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), CommandError> {
-    let _deferred = interrupt::defer_exit();
     runi_state::write_file(path, text.as_bytes()).map_err(CommandError::io("write", path))
 }
 
@@ -91,7 +89,7 @@ pub(crate) fn change_manifest(
                 .hint("`runi check` shows the problem")
         })?;
 
-        let _deferred = interrupt::defer_exit();
+        let _deferred = runi_state::defer_exit();
         before()?;
         write(&path, &text)
     })

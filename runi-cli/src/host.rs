@@ -26,7 +26,7 @@ pub(crate) fn explain_panics() {
         {
             Some(text) => {
                 resource_error(text);
-                std::process::exit(Exit::Environment as i32);
+                crate::interrupt::exit(Exit::Environment);
             }
             None if std::thread::current().name() == Some(TRIAL) => {}
             None => default_hook(info),

@@ -1,87 +1,90 @@
-//! Ends the process on Ctrl-C or `SIGTERM` without leaving a change half done.
+//! Ends the process on Ctrl-C or `SIGTERM` without leaving a change half done, or a temporary file.
 //!
 //! This is the behavior of every command until it replaces the handler with
 //! [`interrupt_flag`](crate::commands::run::interrupt_flag), in order to stop by itself.
 
 use crate::error::Exit;
+use crate::scratch;
 use crate::shell::write_stderr;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
+use std::ffi::c_int;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock, Mutex};
 
-/// What must happen before the process exits.
-struct PendingWork {
-    /// The number of live [`DeferredExit`] guards.
-    deferrals: usize,
-    temporary_files: Vec<PathBuf>,
-}
+static IS_INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// The temporary files outside of the scratch directory.
+static TEMPORARY_FILES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-static PENDING: Mutex<PendingWork> = Mutex::new(PendingWork {
-    deferrals: 0,
-    temporary_files: Vec::new(),
-});
-static DEFERRAL_ENDED: Condvar = Condvar::new();
-
-/// Installs the handler. A second signal exits immediately.
-pub(crate) fn install_handler() -> std::io::Result<()> {
-    let is_interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
+/// Installs the handler for `signals`. A second signal exits immediately.
+pub(crate) fn install_handler(signals: &[c_int]) -> std::io::Result<()> {
+    for &signal in signals {
         signal_hook::flag::register_conditional_shutdown(
             signal,
             Exit::Interrupted as i32,
-            Arc::clone(&is_interrupted),
+            Arc::clone(&IS_INTERRUPTED),
         )?;
-        signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
+        signal_hook::flag::register(signal, Arc::clone(&IS_INTERRUPTED))?;
     }
 
-    let mut signals = Signals::new([SIGINT, SIGTERM])?;
+    exit_on(signals, || true)
+}
+
+/// Returns a flag that Ctrl-C sets. If it is already set, as it is at first, Ctrl-C exits.
+pub(crate) fn cancel_flag() -> Arc<AtomicBool> {
+    let cancel = Arc::new(AtomicBool::new(true));
+    let flag = Arc::clone(&cancel);
+    // If this fails, Ctrl-C cancels nothing.
+    let _ = exit_on(&[SIGINT], move || flag.swap(true, Relaxed));
+    cancel
+}
+
+/// Starts a thread that exits at the first of `signals` for which `should_exit` returns `true`.
+fn exit_on(
+    signals: &[c_int],
+    should_exit: impl Fn() -> bool + Send + 'static,
+) -> std::io::Result<()> {
+    let mut signals = Signals::new(signals)?;
     std::thread::Builder::new()
         .name("interrupt".to_owned())
         .spawn(move || {
-            if signals.forever().next().is_some() {
+            if signals.forever().any(|_| should_exit()) {
                 clean_up_and_exit();
             }
         })?;
     Ok(())
 }
 
-fn clean_up_and_exit() -> ! {
-    // The lock is never released, so that no other change can start.
-    let pending = DEFERRAL_ENDED
-        .wait_while(runi_model::lock(&PENDING), |pending| pending.deferrals > 0)
-        .unwrap_or_else(PoisonError::into_inner);
+/// Exits if a signal has arrived. A command can end before the handler does, for example because
+/// Ctrl-C also stopped its subprocess.
+pub(crate) fn exit_if_interrupted() {
+    if IS_INTERRUPTED.load(Relaxed) {
+        clean_up_and_exit();
+    }
+}
 
-    for path in &pending.temporary_files {
+fn clean_up_and_exit() -> ! {
+    runi_state::prepare_exit();
+
+    // The lock is never released, so that other threads cannot report the files as missing.
+    let _stderr = std::io::stderr().lock();
+    write_stderr(false, "error: interrupted");
+
+    for path in runi_model::lock(&TEMPORARY_FILES).iter() {
         // The command may have renamed or removed the file already.
         let _ = std::fs::remove_file(path);
     }
+    exit(Exit::Interrupted)
+}
 
-    write_stderr(false, "error: interrupted");
-    std::process::exit(Exit::Interrupted as i32)
+/// Removes the scratch directory, and ends the process without running destructors.
+pub(crate) fn exit(code: Exit) -> ! {
+    scratch::remove();
+    std::process::exit(code as i32)
 }
 
 /// Removes the temporary file at `path` if a signal ends the process, which runs no destructors.
 pub(crate) fn remove_on_exit(path: &Path) {
-    runi_model::lock(&PENDING)
-        .temporary_files
-        .push(path.to_owned());
-}
-
-/// Makes a signal wait until the guard is dropped. Use it only around short, local writes.
-pub(crate) fn defer_exit() -> DeferredExit {
-    runi_model::lock(&PENDING).deferrals += 1;
-    DeferredExit(())
-}
-
-/// The guard of [`defer_exit`].
-#[must_use]
-pub(crate) struct DeferredExit(());
-
-impl Drop for DeferredExit {
-    fn drop(&mut self) {
-        runi_model::lock(&PENDING).deferrals -= 1;
-        DEFERRAL_ENDED.notify_one();
-    }
+    runi_model::lock(&TEMPORARY_FILES).push(path.to_owned());
 }

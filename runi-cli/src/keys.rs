@@ -2,7 +2,7 @@
 
 use crate::comparison::today;
 use crate::error::CommandError;
-use crate::{files, interrupt};
+use crate::files;
 use runi_lang::workspace::manifest::{FILE, KeyOwner, SignaturePurpose, WorkspaceManifest};
 use runi_model::diagnostics::artifacts::UNUSABLE_KEY;
 use runi_model::diagnostics::nearest;
@@ -34,7 +34,7 @@ pub(crate) fn create(
         return Err(CommandError::usage("the passphrases differ"));
     }
 
-    let _deferred = interrupt::defer_exit();
+    let _deferred = runi_state::defer_exit();
     let key = create_private_key(&passphrase)?.public();
     let path = private_key_path(key)?;
     let public = key.to_base64();

@@ -25,6 +25,7 @@ mod progress;
 mod provider;
 mod recovery;
 mod render;
+mod scratch;
 mod shell;
 mod slice;
 mod status;
@@ -32,9 +33,12 @@ mod telemetry;
 mod topics;
 mod workspace;
 
+use commands::Command;
+use commands::cluster::ClusterCommand;
 use error::Exit;
 use runi_connectors::adbc;
 use runi_embed::limits::{STACK_SIZE, raise_open_file_limit};
+use signal_hook::consts::{SIGINT, SIGTERM};
 use slice::SliceRequest;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -74,8 +78,12 @@ fn main() -> ExitCode {
         .stack_size(STACK_SIZE)
         .spawn(|| run_command(slice))
     {
-        // If the thread has panicked, it has printed its message.
-        Ok(thread) => thread.join().unwrap_or(ExitCode::from(101)),
+        Ok(thread) => {
+            // If the thread has panicked, it has printed its message.
+            let code = thread.join().unwrap_or(ExitCode::from(101));
+            scratch::remove();
+            code
+        }
         Err(error) => host::resource_error(error),
     }
 }
@@ -100,17 +108,35 @@ fn run_command(slice: Option<SliceRequest>) -> ExitCode {
         }
     };
 
-    // An agent stops its slices itself, and in the REPL, Ctrl-C only cancels a query.
-    if slice.is_none()
-        && !matches!(cli.command, commands::Command::Repl(_))
-        && let Err(error) = interrupt::install_handler()
-    {
-        return host::resource_error(error);
+    // An agent stops its slices itself, and each has its own temporary directory.
+    if slice.is_none() {
+        let signals: &[_] = match cli.command {
+            // In the REPL, Ctrl-C only cancels a query.
+            Command::Repl(_) => &[SIGTERM],
+            _ => &[SIGINT, SIGTERM],
+        };
+        if let Err(error) = interrupt::install_handler(signals) {
+            return host::resource_error(error);
+        }
+
+        // Servers shut down by themselves, and can be idle for longer than `TMPDIR` keeps files.
+        let is_server = matches!(
+            cli.command,
+            Command::Up(_) | Command::Executor(_) | Command::Cluster(ClusterCommand::Agent(_))
+        );
+        if !is_server {
+            // A signal must not find the directory half created.
+            let _deferred = runi_state::defer_exit();
+            scratch::create();
+        }
     }
     cli.global.slice = slice.map(Arc::new);
 
     let shell = shell::Shell::new(&cli.global);
-    let code = match host::check_clock().and_then(|()| cli.command.exec(&cli.global, &shell)) {
+    let result = host::check_clock().and_then(|()| cli.command.exec(&cli.global, &shell));
+    interrupt::exit_if_interrupted();
+
+    let code = match result {
         Ok(exit) => exit.into(),
         Err(error) => shell.error(&error),
     };

@@ -24,6 +24,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod exit;
+
+pub use exit::{DeferredExit, defer_exit, prepare_exit};
+
 use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
 use uuid::Uuid;
@@ -360,6 +364,7 @@ fn create_key(directory: &Path, path: &Path) -> io::Result<()> {
 /// # Errors
 /// When the file exists, or when it cannot be written.
 pub fn create_private_file(directory: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let _deferred = defer_exit();
     // Only the owner may read a temporary file.
     let mut file = tempfile::Builder::new()
         .prefix("new-")
@@ -377,6 +382,7 @@ pub fn create_private_file(directory: &Path, path: &Path, bytes: &[u8]) -> io::R
 /// # Errors
 /// When the directory or the file cannot be written.
 pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let _deferred = defer_exit();
     let directory = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory)?;
 

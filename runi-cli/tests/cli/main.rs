@@ -49,6 +49,7 @@ mod help;
 mod https;
 mod init_finance;
 mod init_from;
+mod interrupts;
 mod intervals;
 mod jobs;
 mod json_values;

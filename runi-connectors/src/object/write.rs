@@ -84,7 +84,9 @@ pub(super) fn open(
     spec: &SinkSpec<'_>,
 ) -> Result<Box<dyn SinkWriter<ObjectCommit>>, StorageError> {
     let address = spec.location.path.clone();
-    let file = tempfile::tempfile().map_err(StorageError::io("create", &address))?;
+    // The file has no name to clean up, and an idle stream can outlive a directory in `TMPDIR`.
+    let file = tempfile::tempfile_in(std::env::temp_dir())
+        .map_err(StorageError::io("create", &address))?;
     let rows = file
         .try_clone()
         .map_err(StorageError::io("create", &address))?;

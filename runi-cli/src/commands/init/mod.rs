@@ -7,7 +7,6 @@ mod workflow;
 
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
-use crate::interrupt;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::diagnostics::nearest;
@@ -286,7 +285,7 @@ pub(super) fn write_files(
     files: impl IntoIterator<Item = (impl AsRef<Path>, impl AsRef<str>)>,
 ) -> Result<(), CommandError> {
     // A second attempt would reject a partial workspace.
-    let _deferred = interrupt::defer_exit();
+    let _deferred = runi_state::defer_exit();
     files
         .into_iter()
         .try_for_each(|(path, text)| write_new(&target.join(path), text.as_ref()))

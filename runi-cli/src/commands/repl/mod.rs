@@ -13,7 +13,6 @@ use origin::ReplDataSource;
 use runi_engine::EngineError;
 use runi_model::interval::Interval;
 use runi_repl::{ReplOutput, ReplSession, ReplyNote, continues_with, is_complete, render};
-use signal_hook::consts::SIGINT;
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -61,10 +60,16 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
+    let stop = crate::interrupt::cancel_flag();
+
     // Keep temporary files out of the user's directory.
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     let origin = ReplDataSource::new(args, global, scratch.path())?;
-    let runner = LineRunner::new(&origin, shell);
+    let runner = LineRunner {
+        origin: &origin,
+        shell,
+        stop,
+    };
     if !args.lines.is_empty() {
         runner.script(
             args.lines
@@ -87,23 +92,7 @@ struct LineRunner<'a> {
     stop: Arc<AtomicBool>,
 }
 
-impl<'a> LineRunner<'a> {
-    fn new(origin: &'a ReplDataSource, shell: &'a Shell) -> Self {
-        let stop = Arc::new(AtomicBool::new(true));
-        // If registration fails, Ctrl-C always exits.
-        let _ = signal_hook::flag::register_conditional_shutdown(
-            SIGINT,
-            Exit::Interrupted as i32,
-            Arc::clone(&stop),
-        );
-        let _ = signal_hook::flag::register(SIGINT, Arc::clone(&stop));
-        Self {
-            origin,
-            shell,
-            stop,
-        }
-    }
-
+impl LineRunner<'_> {
     /// Runs lines until the first error.
     fn script(
         &self,

@@ -400,7 +400,7 @@ pub(crate) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
                 false,
                 "error: the run did not stop in time; the next run will recover its outputs",
             );
-            std::process::exit(130);
+            crate::interrupt::exit(Exit::Interrupted);
         });
 }
 
@@ -412,7 +412,7 @@ pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
     // This fails only if `ctrlc` already has a handler, and nothing else in this process sets one.
     let _ = ctrlc::set_handler(move || {
         if flag.swap(true, Relaxed) {
-            std::process::exit(130);
+            crate::interrupt::exit(Exit::Interrupted);
         }
     });
     interrupt
