@@ -23,7 +23,10 @@ const MAX_AGE: Duration = Duration::from_secs(10);
 const MAX_DUTY_CYCLE: u32 = 4;
 
 /// The result of an inspection, when it has ended, and how long it took.
-type Inspection = (Result<InspectedWorkspace, String>, (Instant, Duration));
+type Inspection = (
+    Result<InspectedWorkspace, CommandError>,
+    (Instant, Duration),
+);
 
 pub(super) struct LocalDashboard<'a> {
     global: &'a GlobalArgs,
@@ -64,7 +67,7 @@ impl<'a> LocalDashboard<'a> {
         // A run removes its file after it is logged, so in this order it is never absent from both.
         let active = active_runs(&self.root);
         if let Err(error) = self.update() {
-            self.problem = Some(format!("This page may be out of date: {error}."));
+            self.problem = Some(format!("This page may be out of date: {}.", error.message));
         }
 
         let context = PageContext {
@@ -90,13 +93,15 @@ impl<'a> LocalDashboard<'a> {
         }
     }
 
-    fn update(&mut self) -> Result<(), String> {
-        self.has_new_runs |= self.log.update().map_err(|error| error.message)?;
+    fn update(&mut self) -> Result<(), CommandError> {
+        self.has_new_runs |= self.log.update()?;
 
         // A new run needs an inspection that starts after it, so the current one has to end first.
         let must_wait = self.has_new_runs;
         if let Some(thread) = self.background.take_if(|it| must_wait || it.is_finished()) {
-            let inspection = thread.join().map_err(|_| "an inspection has crashed")?;
+            let inspection = thread
+                .join()
+                .map_err(|_| CommandError::environment("an inspection has crashed"))?;
             if !must_wait {
                 return self.adopt(inspection);
             }
@@ -116,13 +121,16 @@ impl<'a> LocalDashboard<'a> {
             let (global, root) = (self.global.clone(), self.root.clone());
             let thread = std::thread::Builder::new()
                 .stack_size(crate::STACK_SIZE)
-                .spawn(move || timed_inspection(&global, &root));
-            self.background = Some(thread.map_err(|error| error.to_string())?);
+                .spawn(move || timed_inspection(&global, &root))
+                .map_err(|error| {
+                    CommandError::environment(format!("cannot start a thread: {error}"))
+                })?;
+            self.background = Some(thread);
         }
         Ok(())
     }
 
-    fn adopt(&mut self, (inspected, timing): Inspection) -> Result<(), String> {
+    fn adopt(&mut self, (inspected, timing): Inspection) -> Result<(), CommandError> {
         self.last_inspection = timing;
         (self.inspected, self.problem) = (inspected?, None);
         Ok(())
@@ -131,7 +139,7 @@ impl<'a> LocalDashboard<'a> {
 
 fn timed_inspection(global: &GlobalArgs, root: &Path) -> Inspection {
     let start = Instant::now();
-    let inspected = inspect(global, root).map_err(|error| error.message);
+    let inspected = inspect(global, root);
     (inspected, (Instant::now(), start.elapsed()))
 }
 
@@ -152,4 +160,60 @@ fn inspect(global: &GlobalArgs, root: &Path) -> Result<InspectedWorkspace, Comma
     let pipelines = &runnable.pipelines;
     let options = workspace::run_options(global, &workspace, root, pipelines);
     InspectedWorkspace::read(&workspace, pipelines, &options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::ColorChoice;
+
+    /// Lets the last inspection expire, and requests a page that starts the next one. Returns once
+    /// that has ended.
+    fn inspect_in_background(dashboard: &mut LocalDashboard<'_>) {
+        let ended = Instant::now().checked_sub(MAX_AGE * 2).unwrap();
+        dashboard.last_inspection = (ended, Duration::ZERO);
+        dashboard.page(&GetPageRequest::default());
+
+        let thread = dashboard.background.as_ref().unwrap();
+        while !thread.is_finished() {
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn the_next_page_has_the_result_of_a_background_inspection() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::write(root.join("Runi.toml"), "[workspace]\nname = \"shop\"\n").unwrap();
+        std::fs::create_dir(root.join("features")).unwrap();
+
+        let global = GlobalArgs {
+            directory: Some(root.to_owned()),
+            env: None,
+            variables: Vec::new(),
+            color: ColorChoice::Never,
+            quiet: true,
+            files: None,
+            slice: None,
+            verbose: 0,
+        };
+        let mut dashboard = LocalDashboard::open(&global, &Shell::recording(true)).unwrap();
+
+        let feature = root.join("features/load.dsl");
+        let broken = "Feature: Load\n\nScenario: Load\n  @source(unknown) as rows\n  @sink\n";
+        std::fs::write(&feature, broken).unwrap();
+        inspect_in_background(&mut dashboard);
+        assert_eq!(dashboard.problem, None);
+
+        dashboard.page(&GetPageRequest::default());
+        let problem = dashboard.problem.clone().unwrap();
+        assert!(problem.contains("the workspace has errors"), "{problem}");
+
+        std::fs::remove_file(&feature).unwrap();
+        inspect_in_background(&mut dashboard);
+        assert_eq!(dashboard.problem, Some(problem));
+
+        dashboard.page(&GetPageRequest::default());
+        assert_eq!(dashboard.problem, None);
+    }
 }
