@@ -129,8 +129,9 @@ impl DeployedScenario {
     /// Whether it writes to a warehouse that bills for the time that any query keeps it awake.
     pub(crate) fn has_metered_outputs(&self) -> bool {
         self.outputs.iter().any(|output| {
-            scheme(&output.location).and_then(DatabaseSystem::of_scheme)
-                == Some(DatabaseSystem::Snowflake)
+            scheme(&output.location)
+                .and_then(DatabaseSystem::of_scheme)
+                .is_some_and(DatabaseSystem::is_metered)
         })
     }
 

@@ -18,6 +18,8 @@ pub(super) struct SystemSpec {
     /// Whether `table=` can be qualified with a schema.
     has_schemas: bool,
     pub(super) non_finite_floats: NonFiniteFloats,
+    /// See [`DatabaseSystem::is_metered`].
+    is_metered: bool,
 }
 
 /// How a source or sink names its database.
@@ -70,6 +72,7 @@ systems! {
         },
         has_schemas: false,
         non_finite_floats: NonFiniteFloats::Nowhere,
+        is_metered: false,
     },
     Sqlite => SystemSpec {
         name: "sqlite",
@@ -77,6 +80,7 @@ systems! {
         endpoint: SystemEndpoint::File,
         has_schemas: false,
         non_finite_floats: NonFiniteFloats::Nowhere,
+        is_metered: false,
     },
     DuckDb => SystemSpec {
         name: "duckdb",
@@ -84,6 +88,7 @@ systems! {
         endpoint: SystemEndpoint::File,
         has_schemas: true,
         non_finite_floats: NonFiniteFloats::Anywhere,
+        is_metered: false,
     },
     Snowflake => SystemSpec {
         name: "snowflake",
@@ -91,6 +96,7 @@ systems! {
         endpoint: SystemEndpoint::CustomUrl(|url| Some(SnowflakeUrl::parse(url)?.address())),
         has_schemas: true,
         non_finite_floats: NonFiniteFloats::TopLevel,
+        is_metered: true,
     },
     Adbc => SystemSpec {
         name: "adbc",
@@ -98,6 +104,7 @@ systems! {
         endpoint: SystemEndpoint::CustomUrl(|url| Some(AdbcUrl::parse(url)?.address())),
         has_schemas: true,
         non_finite_floats: NonFiniteFloats::Anywhere,
+        is_metered: false,
     },
 }
 
@@ -161,6 +168,13 @@ impl DatabaseSystem {
     #[must_use]
     pub fn has_schemas(self) -> bool {
         self.spec().has_schemas
+    }
+
+    /// Whether any query resumes a warehouse that is billed while it runs, so that Runi must not
+    /// poll it.
+    #[must_use]
+    pub fn is_metered(self) -> bool {
+        self.spec().is_metered
     }
 
     /// Whether Runi reaches the system through an ADBC driver that the user has installed.
