@@ -2,7 +2,7 @@
 
 use super::api::{ContractEntry, WorkspaceLookup};
 use super::ctx::CheckContext;
-use super::inferred::{contract_entry, contract_of_columns, stored_contract};
+use super::inferred::{contract_entry, contract_key, contract_of_columns, stored_contract};
 use super::interval::any_interval_glob;
 use super::location::{EndpointKind, effective_arguments, effective_path, is_storage_argument};
 use super::scenario::ScenarioChecker;
@@ -213,7 +213,8 @@ fn written_contract(
     // Sensitive columns need a contract. Without one, a reader would get them without labels.
     let columns = checked.written_columns();
     (!columns.is_empty() && checked.shown.is_empty()).then(|| {
-        let contract = contract_of_columns(sink.base_name(), &columns, &checked.endpoint.key);
+        let key = contract_key(&checked.endpoint);
+        let contract = contract_of_columns(sink.base_name(), &columns, &key);
         contract_entry(ctx.path, contract)
     })
 }

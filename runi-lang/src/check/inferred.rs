@@ -112,7 +112,7 @@ pub(super) fn contract_of_key(
 }
 
 /// The `@key` that a sink's `key=` stands for. In a history, it includes the start of a version.
-fn contract_key(endpoint: &ResolvedEndpoint) -> Vec<String> {
+pub(super) fn contract_key(endpoint: &ResolvedEndpoint) -> Vec<String> {
     let mut key = endpoint.key.clone();
     let has_start = key.iter().any(|name| name == VALID_FROM);
     if endpoint.mode == SinkMode::History && !key.is_empty() && !has_start {

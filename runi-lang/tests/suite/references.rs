@@ -170,6 +170,32 @@ fn a_reader_relies_only_on_keys_that_the_write_mode_maintains() {
 }
 
 #[test]
+fn a_reader_inherits_the_key_that_identifies_the_stored_rows() {
+    let step = "@do select id, n, day as valid_from from rows";
+    for (arguments, expected) in [
+        ("mode=history, key=id", Some("id, valid_from")),
+        (
+            "mode=history, key=\"id, valid_from\"",
+            Some("id, valid_from"),
+        ),
+        ("mode=merge, key=id", Some("id")),
+        ("mode=replace, by=id, key=id", Some("id")),
+        ("mode=replace, by=valid_from, key=id", None),
+        ("mode=append, key=id", None),
+    ] {
+        let sink = format!("@sink({arguments})");
+        let source = reader(scenarios(&[
+            ("a", &[ROWS, step, sink.as_str()]),
+            ("b", &["@source(a)", "@sink"]),
+        ]));
+
+        let key = contract(&source).keys.first();
+        let columns = key.map(|key| key.columns.join(", "));
+        assert_eq!(columns.as_deref(), expected, "{arguments}");
+    }
+}
+
+#[test]
 fn a_mistake_causes_one_error() {
     let writer: &[&str] = &[ROWS, "@do select id, n as m from rows", "@sink(orders)"];
     for (source, expected, at) in [
