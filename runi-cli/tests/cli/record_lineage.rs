@@ -110,6 +110,33 @@ fn a_metadata_column_can_be_passed_on_but_not_assigned() {
 }
 
 #[test]
+fn a_materialized_step_changes_with_a_column_that_is_named_like_metadata() {
+    let space = shop();
+    space.write("contracts/id.contract", "Contract: Id\n  id int64\n");
+    space.write(
+        "features/latest.dsl",
+        r#"Feature: Latest
+
+Scenario: latest
+  @source(type=csv, path="ids.csv", contract=Id) as ids
+  @step(name=Last)
+    @do select id > 0 as is_positive, max(id) as _runi_source_row from ids group by 1
+  @materialize
+  @step(name=Named)
+    @do select _runi_source_row as id from Last
+  @sink(type=csv, path="out/latest.csv", metadata=false)
+"#,
+    );
+
+    // Several workers group the rows in any order, so the step is compared by the hash of its rows.
+    for ids in ["id\n1\n", "id\n20\n"] {
+        space.write("ids.csv", ids);
+        space.runi(&["run", "latest", "--workers", "2"]).exits(0);
+        assert_eq!(space.text("out/latest.csv"), ids);
+    }
+}
+
+#[test]
 fn a_trace_shows_no_sensitive_value() {
     let space = shop();
     space.runi(&["run"]).exits(0);

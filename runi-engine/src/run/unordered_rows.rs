@@ -90,14 +90,28 @@ fn wrap_snapshot(
         return output;
     }
 
-    let data = data_columns(&spec.schema).into_iter();
+    // Later parts compute with all columns of a step, even those that are named like metadata.
+    let step_columns = if pipeline.stores_step() {
+        sink.columns.len()
+    } else {
+        0
+    };
+    let data = hashed_columns(&spec.schema, step_columns).into_iter();
     let data: Vec<_> = data.map(|index| spec.schema.field(index).clone()).collect();
     Box::new(HashingWriter {
         output,
         columns: Fingerprint::of([Schema::new(data).to_string()]),
         is_order_arbitrary,
-        hashes: RunningHashes::EMPTY,
+        running: RunningHashes::new(step_columns),
     })
+}
+
+/// The indexes of the first `step_columns` columns, and of the data columns after them.
+fn hashed_columns(schema: &Schema, step_columns: usize) -> Vec<usize> {
+    let data = data_columns(schema);
+    (0..schema.fields().len())
+        .filter(|index| *index < step_columns || data.binary_search(index).is_ok())
+        .collect()
 }
 
 /// Whether the rows of `sink` come from a query with several partitions. A sorted one has only one.
@@ -155,8 +169,9 @@ fn multiply(left: u64, right: u64) -> u64 {
 /// Returns `None` if a column has a type that cannot be compared.
 ///
 /// The hash function may change with the toolchain. Loads are then only compared by their bytes.
-fn hash_rows(batch: &RecordBatch) -> Option<RowHashes> {
-    let data = batch.project(&data_columns(batch.schema_ref())).ok()?;
+fn hash_rows(batch: &RecordBatch, step_columns: usize) -> Option<RowHashes> {
+    let indexes = hashed_columns(batch.schema_ref(), step_columns);
+    let data = batch.project(&indexes).ok()?;
     let columns = data.columns();
     let fields = columns
         .iter()
@@ -173,53 +188,68 @@ struct HashingWriter {
     output: Box<dyn SinkWriter>,
     columns: Fingerprint,
     is_order_arbitrary: bool,
-    hashes: RunningHashes,
+    running: RunningHashes,
 }
 
 /// The result of [`hash_rows`] for all batches so far.
 #[derive(Debug)]
-struct RunningHashes(Option<RowHashes>);
+struct RunningHashes {
+    /// See [`hashed_columns`].
+    step_columns: usize,
+    hashes: Option<RowHashes>,
+}
 
 impl RunningHashes {
-    const EMPTY: Self = Self(Some(RowHashes::EMPTY));
+    fn new(step_columns: usize) -> Self {
+        Self {
+            step_columns,
+            hashes: Some(RowHashes::EMPTY),
+        }
+    }
 
     fn add_with(&mut self, more: impl FnOnce() -> Option<RowHashes>) {
-        self.0 = self.0.and_then(|hashes| Some(hashes.followed_by(more()?)));
+        self.hashes = self.hashes.and_then(|it| Some(it.followed_by(more()?)));
+    }
+
+    fn add_batch(&mut self, batch: &RecordBatch) {
+        let step_columns = self.step_columns;
+        self.add_with(|| hash_rows(batch, step_columns));
     }
 }
 
 /// The name of [`HashingWriter`] in a [`PartMessage`].
 pub(super) const WRAPPER: &str = "unordered_rows";
 
-pub(super) fn measure_part() -> Box<dyn PartMeasure> {
-    Box::new(RunningHashes::EMPTY)
+pub(super) fn measure_part(plan: &Payload) -> Result<Box<dyn PartMeasure>, EngineError> {
+    Ok(Box::new(RunningHashes::new(plan.decode()?)))
 }
 
 impl PartMeasure for RunningHashes {
     fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        self.add_with(|| hash_rows(batch));
+        self.add_batch(batch);
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> Result<Payload, EngineError> {
-        Ok(Payload::encode(&self.0)?)
+        Ok(Payload::encode(&self.hashes)?)
     }
 }
 
 impl SinkWriter for HashingWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
-        self.hashes.add_with(|| hash_rows(batch));
+        self.running.add_batch(batch);
         self.output.write(batch)
     }
 
     fn plan_parts(&mut self) -> Result<Option<PartMessage>, StorageError> {
         let plan = self.output.plan_parts()?;
-        plan.map(|plan| plan.with_wrapper(WRAPPER, &())).transpose()
+        plan.map(|plan| plan.with_wrapper(WRAPPER, &self.running.step_columns))
+            .transpose()
     }
 
     fn add_part(&mut self, part: &PartMessage) -> Result<(), StorageError> {
         let hashes = part.wrapper(WRAPPER)?;
-        self.hashes.add_with(|| hashes);
+        self.running.add_with(|| hashes);
         self.output.add_part(part)
     }
 
@@ -231,7 +261,7 @@ impl SinkWriter for HashingWriter {
         };
 
         Ok(Box::new(HashedOutput {
-            unordered_rows: self.hashes.0.map(identify),
+            unordered_rows: self.running.hashes.map(identify),
             output: self.output.finish()?,
         }))
     }
@@ -279,7 +309,7 @@ mod tests {
             Arc::new(rows.iter().map(|row| row[index]).collect::<Int64Array>())
         };
         let batch = RecordBatch::try_from_iter([("a", column(0)), ("b", column(1))]);
-        hash_rows(&batch.unwrap()).unwrap()
+        hash_rows(&batch.unwrap(), 0).unwrap()
     }
 
     fn hash(rows: &[[Option<i64>; 2]]) -> u64 {

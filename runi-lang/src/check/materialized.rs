@@ -27,8 +27,9 @@ pub(super) fn check_parts(
     }
     if ctx.error_count() == errors_before
         && let Some(error) = incremental_source(whole)
-            .or_else(|| incremental_sink(whole))
+            .or_else(|| appending_sink(whole))
             .or_else(|| untriggered_source(whole))
+            .or_else(|| separately_triggered_parts(whole))
             .or_else(|| divided_threshold(whole))
     {
         ctx.emit(error);
@@ -51,7 +52,7 @@ pub(super) fn check_parts(
         } else if is_producer {
             changed_reference(whole, &part).or_else(|| lossy_storage(&part))
         } else {
-            changed_reference(whole, &part)
+            changed_reference(whole, &part).or_else(|| changed_retractions(whole, &part))
         };
         let facts = part.into_facts();
 
@@ -110,7 +111,7 @@ fn caused_by_cut(mut problem: Diagnostic, slug: &str, is_producer: bool) -> Diag
 }
 
 /// The checkpoint of a source would be committed before the sinks have its rows, so a batch could
-/// be lost between two parts.
+/// be lost between two parts. A new part would also start without a checkpoint.
 fn incremental_source(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
     let is_incremental = |source: &&ResolvedEndpoint| {
         source.since.is_some() || source.is_stream || source.is_unbounded
@@ -120,21 +121,47 @@ fn incremental_source(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
     Some(cannot_materialize(
         source.span.clone(),
         "a scenario with `since=` or a stream cannot materialize a step",
-        "load the rows into a table with a `@sink`, and read it in another scenario",
+        "split the scenario: append the step to a Delta table with a `@sink`, and read that table \
+         incrementally in a second scenario",
     ))
 }
 
-/// A sink that keeps rows recognizes a batch by its inputs, and retracts rows by their keys. The cut
-/// hides both, so it could append a batch twice or keep deleted rows.
-fn incremental_sink(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
+/// An append recognizes a batch by its inputs. Adding or removing the cut replaces them, so the
+/// last batch would be appended again. All other modes are idempotent.
+fn appending_sink(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
     let mut sinks = whole.sinks.sinks.iter().map(|sink| &sink.endpoint);
-    let sink = sinks.find(|sink| sink.mode != SinkMode::Overwrite)?;
+    let sink = sinks.find(|sink| sink.mode == SinkMode::Append)?;
 
     Some(cannot_materialize(
         sink.span.clone(),
-        "a scenario with an incremental sink cannot materialize a step",
-        "write the step to a table with a `@sink`, and read it in another scenario",
+        "a scenario with `mode=append` cannot materialize a step",
+        "use `mode=merge` or `mode=replace`; or split the scenario: write the step to a file with \
+         a `@sink`, and append it in a second scenario",
     ))
+}
+
+/// Finds a sink that may retract other rows than in the whole scenario. The last part only sees
+/// the keys of the rows that a materialized step has kept, and not the key of their source.
+fn changed_retractions(
+    whole: &CheckedScenario<'_, '_>,
+    rest: &CheckedScenario<'_, '_>,
+) -> Option<Diagnostic> {
+    std::iter::zip(&whole.sinks.sinks, &rest.sinks.sinks).find_map(|(uncut, cut)| {
+        let is_same = uncut.node.as_ref()?.retractions == cut.node.as_ref()?.retractions;
+
+        (!is_same).then(|| {
+            cannot_materialize(
+                uncut.endpoint.span.clone(),
+                format!(
+                    "`@materialize` could change which rows `{}` retracts",
+                    uncut.name
+                ),
+                "add `retract=false` if a stored row may stay when its update is filtered out; or \
+                 split the scenario: write the unfiltered rows with `@sink(NAME, key=…)`, and \
+                 filter them in a second scenario",
+            )
+        })
+    })
 }
 
 /// With `after=inputs`, a part only runs when one of its own datasets is published. The whole
@@ -155,6 +182,32 @@ fn untriggered_source(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
             source.view()
         ),
         "read a dataset by name, or use a cron schedule",
+    ))
+}
+
+/// With `after=inputs`, one input can trigger a part before another has updated a stored step. The
+/// next run corrects an overwrite, but any other sink would keep rows from the outdated step.
+fn separately_triggered_parts(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
+    let scenario = whole.checker.scenario;
+    if scenario.schedule.as_ref()?.value.trigger != ScheduleTrigger::Inputs {
+        return None;
+    }
+
+    let is_stored_step = |view: String| scenario.sources.iter().all(|it| it.view() != view);
+    let combines_inputs = scenario.parts.iter().any(|part| {
+        part.sources.len() > 1 && part.sources.iter().any(|it| is_stored_step(it.view()))
+    });
+    if !combines_inputs {
+        return None;
+    }
+
+    let mut sinks = whole.sinks.sinks.iter().map(|sink| &sink.endpoint);
+    let sink = sinks.find(|sink| sink.mode != SinkMode::Overwrite)?;
+
+    Some(cannot_materialize(
+        sink.span.clone(),
+        "with `after=inputs`, this sink could keep rows from an outdated materialized step",
+        "use a cron schedule, or materialize only steps after the inputs are combined",
     ))
 }
 

@@ -41,7 +41,11 @@ pub(crate) fn write_mode(
         Some(sql.text.clone())
     });
 
-    check_metadata_columns(checker, endpoint, entry, cols, span_of("metadata"));
+    // The declared sinks are checked in the scenario as it is written. Its parts only add those of
+    // `@materialize`, which must store whatever columns a step has.
+    if checker.scenario.part_of.is_none() {
+        check_metadata_columns(checker, endpoint, entry, cols, span_of("metadata"));
+    }
 
     let mode = span_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);

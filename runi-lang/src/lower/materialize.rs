@@ -111,7 +111,8 @@ fn unsupported(scenario: &ScenarioDef) -> Option<(&'static str, &'static str)> {
         // the cut would hide.
         Some((
             "a scenario with `@interval`, `@window` or `type=previous` cannot materialize a step",
-            "write the step to a table with a `@sink`, and read it in another scenario",
+            "split the scenario: write the step to a Delta table with a `@sink`, and read it by \
+             name in a second scenario; both need the `@interval`, if there is one",
         ))
     } else {
         None

@@ -204,13 +204,13 @@ fn cuts_that_could_change_rows_are_rejected() {
         (&[ROWS, quality, FIRST, tag, sink], "would miss"),
         (&[ROWS, FIRST, tag], "without a sink"),
         (&[since, FIRST, tag, append], "`since=`"),
-        (&[ROWS, FIRST, tag, append], "incremental sink"),
+        (&[ROWS, FIRST, tag, append], "`mode=append`"),
         (
             &[ROWS, after_inputs, FIRST, tag, sink],
             "could miss changes",
         ),
         (&[ROWS, FIRST, tag, child], "separates `Child`"),
-        (&[ROWS, FIRST, tag, merge], "incremental sink"),
+        (&[ROWS, FIRST, tag, merge], "retracts"),
         (&[ROWS, FIRST, "@materialize(type=csv)", sink], "Parquet"),
         (&[ROWS, FIRST, "@materialize(contract=Id)", sink], "columns"),
         (&[PEOPLE, FIRST, masked, hashed], "masked values"),
@@ -220,6 +220,44 @@ fn cuts_that_could_change_rows_are_rejected() {
         assert_errors(&report, &["E0437"], message);
         assert!(shown(&report).contains(message), "{}", shown(&report));
     }
+}
+
+#[test]
+fn a_triggered_merge_cannot_combine_a_stored_step_with_another_input() {
+    let errors = |sink: &str, codes: &[&str]| {
+        let feature = format!(
+            "Feature: F
+
+Scenario: Import
+  {ROWS}
+  @sink(loaded, contract=Row)
+
+Scenario: Load
+  @source(loaded) as rows
+  @schedule(after=inputs)
+  {FIRST}
+  @materialize
+  @source(loaded) as others
+  @step(name=Both)
+    @do select id, n from First union all select id, n from others
+  {sink}
+"
+        );
+        let (_, report) = check(&[
+            ("Runi.toml", ""),
+            ("contracts/all.contract", CONTRACTS),
+            ("features/load.dsl", &feature),
+            ("rows.csv", ""),
+        ]);
+
+        assert_errors(&report, codes, sink);
+        shown(&report)
+    };
+
+    errors("@sink(result)", &[]);
+
+    let merge = "@sink(result, key=id, mode=merge, retract=false)";
+    assert!(errors(merge, &["E0437"]).contains("outdated"));
 }
 
 #[test]
@@ -235,6 +273,18 @@ fn sensitive_columns_need_a_contract() {
     let parts = pipelines("", &declared, &[]);
     let is_masked = |part: &Pipeline| part.sinks[0].columns[1].mask.is_some();
     assert!(!is_masked(&parts[0]) && is_masked(&parts[1]));
+}
+
+#[test]
+fn only_a_declared_sink_reserves_the_names_of_metadata_columns() {
+    let computed = "@step(name=Latest)\n    @do select max(n) as _runi_source_row from rows";
+    let renamed = "@step(name=Named)\n    @do select _runi_source_row as latest from Latest";
+
+    let lines = [ROWS, computed, "@materialize", renamed, "@sink(result)"];
+    assert_eq!(pipelines("", &lines, &[]).len(), 2);
+
+    let (_, report) = check_with("", &[ROWS, computed, "@materialize", "@sink(result)"]);
+    assert_errors(&report, &["E0112"], "");
 }
 
 #[test]

@@ -239,7 +239,7 @@ impl OpenPart {
         for (name, plan) in &plan.wrappers {
             let measure = match name.as_str() {
                 row_times::WRAPPER => row_times::measure_part(plan)?,
-                unordered_rows::WRAPPER => unordered_rows::measure_part(),
+                unordered_rows::WRAPPER => unordered_rows::measure_part(plan)?,
                 retraction::WRAPPER => {
                     retraction::measure_part(plan, replica.placement.segment_writer())?
                 }

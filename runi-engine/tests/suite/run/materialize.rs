@@ -202,3 +202,74 @@ fn the_contract_of_a_materialized_step_is_checked_once() {
     assert_eq!(warnings, [("Recent:contract", 2)]);
     assert!(records.iter().all(|record| record.verdicts.is_empty()));
 }
+
+const TOTALS: &str = r#"Feature: Totals
+
+Scenario: Report
+  @source(type=csv, path="data/sales.csv", contract=Sale) as sales
+  @step(name=Totals)
+    @do   select upper(shop) as shop, cast(day as timestamp) as valid_from, sum(price) as total
+          from sales group by shop, day
+    TAG
+  @step(name=Large)
+    @do   keep where total > 5
+  @sink(type=delta, path="out/totals", MODE)
+
+Scenario: Export
+  @source(type=delta, path="out/totals", contract=Total) as stored
+  @step(name=Sorted)
+    @do   select * from stored order by shop, valid_from
+  @sink(type=csv, path="results/totals.csv")
+"#;
+
+const TOTAL: &str = "\
+Contract: Total
+  shop        string
+  valid_from  timestamp
+  total       int64
+";
+
+#[test]
+fn upserts_keep_their_rows_when_the_tag_is_added_or_removed() {
+    const FEATURE: &str = "features/sales.dsl";
+    const TAG: &str = "@materialize";
+    let history = [
+        ("", "1,2026-01-01,a,10\n2,2026-01-01,b,20\n"),
+        (TAG, "1,2026-01-01,a,10\n2,2026-01-01,b,20\n"),
+        (TAG, "3,2026-01-02,a,30\n4,2026-01-02,c,40\n"),
+        // A correction, and an update that the filter drops.
+        (TAG, "3,2026-01-02,a,35\n5,2026-01-03,b,1\n"),
+        ("", "6,2026-01-04,a,60\n"),
+        // The stored step still has the rows from before the tag was removed.
+        (TAG, "6,2026-01-04,a,60\n"),
+    ];
+
+    for mode in [
+        "key=shop, mode=merge",
+        "key=shop, mode=merge, retract=true",
+        "mode=replace, by=shop",
+        "key=shop, mode=history",
+    ] {
+        let (cut, uncut) = (fixture(""), fixture(""));
+        let feature = |tag: &str| TOTALS.replace("MODE", mode).replace("TAG", tag);
+        uncut.write(FEATURE, feature(""));
+
+        for (tag, sales) in history {
+            cut.write(FEATURE, feature(tag));
+            for fixture in [&cut, &uncut] {
+                fixture.write("contracts/total.contract", TOTAL);
+                fixture.write("data/sales.csv", format!("id,day,shop,price\n{sales}"));
+            }
+
+            // As if a run had crashed between the parts.
+            if !tag.is_empty() {
+                cut.run_scenario("report-totals").succeeds();
+            }
+            cut.run_all().succeeds();
+            uncut.run_all().succeeds();
+
+            let path = "results/totals.csv";
+            assert_eq!(cut.text(path), uncut.text(path), "{mode}: {sales}");
+        }
+    }
+}
