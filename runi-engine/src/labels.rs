@@ -17,7 +17,7 @@ use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostics::run::{STATE_UNREADABLE, STORED_LABEL_LOST};
-use runi_model::glob::{is_glob, literal_prefix, partitioned_directory, trim_path};
+use runi_model::glob::{is_glob, literal_prefix, parents, partitioned_directory, trim_path};
 use runi_model::interval::Interval;
 use runi_model::ir::{
     DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
@@ -351,7 +351,7 @@ impl FoundRows {
                 message: format!(
                     "`{}` is part of the Delta table `{table}`, whose data files may have sensitive \
                      values without their labels; name the table instead, with `type=delta` in a \
-                     source",
+                     source, or move a file that does not belong to the table out of its directory",
                     location.path
                 ),
             });
@@ -395,7 +395,7 @@ impl FoundRows {
         lookup: Lookup,
     ) -> Result<Option<Vec<StoredRows>>, StorageError> {
         // The labels of a table do not describe a data file, which may have other column names.
-        if let Some(table) = dataset.as_delta_table() {
+        if let Some(table) = dataset.as_delta_table()? {
             if table.may_have_sensitive_files()? {
                 self.sensitive_table = Some(table.location.path);
             }
@@ -647,7 +647,7 @@ impl RowSearch<'_> {
             found.rows.extend(rows.into_iter().flatten());
         }
 
-        for path in indirect_datasets(location, self.options) {
+        for path in indirect_datasets(location, self.options)? {
             let mut known = own.iter().chain(datasets);
             if known.any(|known| is_same_location(known, &path)) {
                 continue;
@@ -688,10 +688,13 @@ impl RowSearch<'_> {
 
 /// The paths of the datasets that a source reaches through a partition, a link, or a data file of a
 /// Delta table.
-fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<String> {
+fn indirect_datasets(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<BTreeSet<String>, StorageError> {
     let connector = options.connectors.get(location).ok();
     if location.format.is_table() || connector.and_then(Connector::state).is_none() {
-        return BTreeSet::new();
+        return Ok(BTreeSet::new());
     }
 
     let directory_of = |file: &str| partitioned_directory(file).map(|path| format!("{path}/"));
@@ -699,8 +702,12 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
     let prefix = literal_prefix(&location.path);
     let named = directory_of(prefix).or_else(|| directory_of(&format!("{prefix}/")));
     let mut paths = BTreeSet::from_iter(named);
+    let reads_parquet = matches!(location.format, StorageFormat::Parquet { .. });
     if location.scheme().is_some() {
-        return paths;
+        if reads_parquet {
+            paths.extend(enclosing_remote_table(location, options)?);
+        }
+        return Ok(paths);
     }
 
     // The source reports the errors of its listing.
@@ -724,11 +731,45 @@ fn indirect_datasets(location: &DataLocation, options: &RunOptions) -> BTreeSet<
         }
     }
 
-    if matches!(location.format, StorageFormat::Parquet { .. }) {
+    if reads_parquet {
         let tables = enclosing_delta_tables(&directories);
         paths.extend(tables.iter().map(|table| display_path(&real_root, table)));
     }
-    paths
+    Ok(paths)
+}
+
+/// The address of the Delta table that contains the objects of a source. The source itself rejects
+/// the tables that it finds by listing a prefix.
+fn enclosing_remote_table(
+    source: &DataLocation,
+    options: &RunOptions,
+) -> Result<Option<String>, StorageError> {
+    let directories = parents(literal_prefix(&source.path)).rev();
+
+    for directory in directories.take_while(|it| is_bucket(it)) {
+        if has_objects_below(&format!("{directory}/{DELTA_LOG}"), source, options)? {
+            return Ok(Some(directory.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the connector of a `source` in an object store lists any object below `prefix`.
+fn has_objects_below(
+    prefix: &str,
+    source: &DataLocation,
+    options: &RunOptions,
+) -> Result<bool, StorageError> {
+    let location = source.with_template(Some(prefix));
+    let connector = options.connectors.get(&location).ok();
+    let Some(store) = connector.and_then(Connector::state) else {
+        return Ok(false);
+    };
+
+    store.has_objects_below(&StateTarget {
+        root: &options.root,
+        location: &location,
+    })
 }
 
 /// The real paths of the Delta tables that contain the `directories`.
@@ -782,27 +823,43 @@ impl DatasetRead<'_> {
         })
     }
 
-    /// The local Delta table at its path, if the source reads Parquet files.
-    fn as_delta_table(&self) -> Option<Self> {
+    /// The Delta table at its path, if the source reads Parquet files.
+    fn as_delta_table(&self) -> Result<Option<Self>, StorageError> {
         let reads_parquet = matches!(self.location.format, StorageFormat::Parquet { .. });
+        let is_table = reads_parquet && self.has_delta_log()?;
 
-        (reads_parquet && self.delta_log().is_dir()).then(|| Self {
+        Ok(is_table.then(|| Self {
             search: self.search,
             location: DataLocation::new(trim_path(&self.location.path), StorageFormat::Delta),
             source: self.source.clone(),
             writers: self.writers.clone(),
-        })
+        }))
     }
 
-    fn delta_log(&self) -> PathBuf {
-        let root = &self.search.options.root;
-        root.join(&self.location.path).join(DELTA_LOG)
+    fn has_delta_log(&self) -> Result<bool, StorageError> {
+        let (path, options) = (&self.location.path, self.search.options);
+        if is_bucket(path) {
+            let log = format!("{}/{DELTA_LOG}", trim_path(path));
+            return has_objects_below(&log, &self.source, options);
+        }
+        Ok(options.root.join(path).join(DELTA_LOG).is_dir())
+    }
+
+    /// Whether the log of this Delta table is known to have no states.
+    fn has_foreign_log(&self) -> bool {
+        let (path, options) = (&self.location.path, self.search.options);
+        if is_bucket(path) {
+            let states = format!("{path}/{DELTA_LOG}/{STATE_DIRECTORY}");
+            return has_objects_below(&states, &self.source, options).is_ok_and(|exists| !exists);
+        }
+
+        let log = options.root.join(path).join(DELTA_LOG);
+        let states = log.join(STATE_DIRECTORY);
+        states.try_exists().is_ok_and(|exists| !exists)
     }
 
     /// Whether this Delta table has labels, had them until its rows were masked, or has lost them.
     fn may_have_sensitive_files(&self) -> Result<bool, StorageError> {
-        let states = self.delta_log().join(STATE_DIRECTORY);
-
         match self.rows(Lookup::StateOnly) {
             Ok(DatasetRows::Absent) => Ok(false),
             Ok(DatasetRows::Lost) => Ok(true),
@@ -812,7 +869,7 @@ impl DatasetRead<'_> {
                 was_masked || rows.labeled_columns().count() > 0
             })),
             // Another tool's table has no labels, even if Runi cannot read its log.
-            Err(_) if states.try_exists().is_ok_and(|exists| !exists) => Ok(false),
+            Err(_) if self.has_foreign_log() => Ok(false),
             Err(error) => Err(error),
         }
     }

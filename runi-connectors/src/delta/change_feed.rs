@@ -7,7 +7,10 @@
 use super::error::HistoryGap;
 use super::read::{ActiveFile, TableFiles};
 use arrow::array::{ArrayRef, RecordBatch};
+use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, Schema};
+use arrow::error::ArrowError;
+use arrow::row::{OwnedRow, RowConverter, SortField};
 use deltalake_core::kernel::Action;
 use rayon::prelude::*;
 use roaring::RoaringTreemap;
@@ -136,8 +139,8 @@ struct RowChange {
 /// The files with the net changes. A file with added and deleted rows appears twice.
 ///
 /// # Errors
-/// When a file is missing or damaged, a changed key has several rows, or rows were deleted and the
-/// source has no `deleted=`.
+/// When a file is missing or damaged, a changed key has several rows or a lower ordering value, or
+/// rows were deleted and the source has no `deleted=`.
 pub(super) fn net_changes(
     table: &TableFiles<'_>,
     fields: &SourceFields,
@@ -169,10 +172,14 @@ pub(super) fn net_changes(
         net.extend(removed.iter().skip(added.len()));
     }
 
+    // The removed rows that a sink may have.
+    let mut superseded: Vec<&RowChange> = net.iter().copied().filter(|it| !it.is_added).collect();
+
     // A sink that is ahead may have a row that cancels out, so each key that has lost a row gets its
     // current state. A delete needs the last values, or `order=` would ignore it in that sink.
     if spec.read_before.is_some_and(|it| it.sinks_ahead > 0) {
         let mut removed: Vec<&RowChange> = changes.iter().filter(|it| !it.is_added).collect();
+        superseded.clone_from(&removed);
         removed.sort_unstable_by_key(|change| (change.key, Reverse(change.file), change.row));
         removed.dedup_by_key(|change| change.key);
 
@@ -207,11 +214,59 @@ pub(super) fn net_changes(
         ));
     }
 
+    let mut replacements = net.clone();
+    replacements.retain(|change| removed_keys.contains(&change.key));
+    check_order(&hasher, fields, schema, changed, &superseded, &replacements)?;
+
     net.sort_unstable_by_key(|change| (change.file, change.is_added, change.row));
     let groups = net.chunk_by(|a, b| (a.file, a.is_added) == (b.file, b.is_added));
     Ok(groups
         .filter_map(|rows| selected_rows(changed, rows))
         .collect())
+}
+
+/// Fails if a sink with `order=` would take one of the `replacements` for a late row, and keep the
+/// `superseded` row of its key, which the table no longer has.
+fn check_order(
+    hasher: &RowHasher<'_>,
+    fields: &SourceFields,
+    schema: &Schema,
+    changed: &[ChangedFile],
+    superseded: &[&RowChange],
+    replacements: &[&RowChange],
+) -> Result<(), StorageError> {
+    let spec = hasher.table.spec;
+    let Some(read_before) = spec.read_before else {
+        return Ok(());
+    };
+
+    for (field, name) in fields.schema.fields().iter().zip(&fields.columns) {
+        let mut ordering = read_before.ordering_fields.iter();
+        let is_ordering = ordering.any(|it| it.view == spec.name && it.column == *field.name());
+        let column = name.as_ref().and_then(|name| schema.fields().find(name));
+        let Some((_, column)) = column.filter(|_| is_ordering) else {
+            continue;
+        };
+
+        let column = untyped_fields(hasher.table, &Schema::new(vec![Arc::clone(column)]))?;
+        let before = hasher.highest_values(changed, superseded, &column, field)?;
+        let after = hasher.highest_values(changed, replacements, &column, field)?;
+
+        let mut values = after.iter();
+        if values.any(|(key, new)| before.get(key).is_some_and(|old| new < old)) {
+            return Err(spec.bad_input(
+                hasher.table.display_name,
+                format!(
+                    "has a row whose `{}` has decreased, so a sink that orders by it would keep \
+                     the old row; reload with `--full-refresh`. If the table has one row for each \
+                     key, also remove `duplicates=` and `order=` from the `@key` of the source and \
+                     of the sink",
+                    field.name()
+                ),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// `rows` are sorted, and have the same file and direction.
@@ -366,6 +421,51 @@ impl<'a> RowHasher<'a> {
             ));
         }
         Ok(rows)
+    }
+
+    /// For each key of `rows`, the highest value of a single `column`. Values compare as in a sink:
+    /// with the type of the contract's `field`, and with null as the lowest.
+    fn highest_values(
+        &self,
+        files: &[ChangedFile],
+        rows: &[&RowChange],
+        column: &SourceFields,
+        field: &Field,
+    ) -> Result<HashMap<u128, OwnedRow>, StorageError> {
+        let incomparable = |_: ArrowError| {
+            let message = format!("has values of `{}` that cannot be compared", field.name());
+            self.table.spec.bad_input(self.table.display_name, message)
+        };
+        let sort_field = SortField::new(field.data_type().clone());
+        let converter = RowConverter::new(vec![sort_field]).map_err(incomparable)?;
+
+        let mut rows = rows.to_vec();
+        rows.sort_unstable_by_key(|change| (change.file, change.row));
+
+        let mut highest: HashMap<u128, OwnedRow> = HashMap::new();
+        for of_file in rows.chunk_by(|a, b| a.file == b.file) {
+            let Some(changed) = of_file.first().and_then(|it| files.get(it.file)) else {
+                continue;
+            };
+
+            let mut pending = of_file.iter().peekable();
+            let mut position = 0_u64;
+            self.scan(&changed.file, column, self.table.mapping, |batch| {
+                let typed = cast(batch.column(0), field.data_type()).map_err(incomparable)?;
+                let values = converter.convert_columns(&[typed]).map_err(incomparable)?;
+
+                for value in &values {
+                    if let Some(change) = pending.next_if(|it| it.row == position)
+                        && highest.get(&change.key).is_none_or(|it| it.row() < value)
+                    {
+                        highest.insert(change.key, value.owned());
+                    }
+                    position += 1;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(highest)
     }
 
     /// For each row of a change file, whether it was added.

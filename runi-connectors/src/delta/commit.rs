@@ -16,7 +16,7 @@ use super::state::{StateNumber, Witness};
 use super::storage::FilePlacement;
 use super::time_travel::with_commit_timestamp;
 use super::vectors::{self, DeletionVectors};
-use super::{mapping, ownership, protocol, schema};
+use super::{mapping, protocol, schema};
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::kernel::transaction::CommitData;
 use deltalake_core::kernel::{Action, Add, DeletionVectorDescriptor, MetadataExt};
@@ -340,7 +340,7 @@ impl DeltaChange {
         let metadata = with_time_travel(state.metadata().clone(), time_travel)?
             .add_config_key(schema::MANAGED.to_owned(), true.to_string())
             .map_err(DeltaTableError::from)?;
-        let metadata = ownership::record_creation(metadata, &self.table.schema)?;
+        let metadata = self.table.record_creation(metadata)?;
         let (protocol, metadata) = if self.table.deletion_vectors {
             vectors::enable(&protocol, metadata)?
         } else {
@@ -487,7 +487,7 @@ impl DeltaChange {
                 metadata = mapping::with_max_id(metadata, schema)?;
             }
         }
-        if self.purpose == CommitPurpose::Write && self.table.notes.contains_key(RUN_ID) {
+        if self.purpose == CommitPurpose::Write {
             let unchanged = config.logical_schema();
             let columns = schema.as_ref().unwrap_or(&*unchanged);
             metadata = self.table.record_ownership(metadata, config, columns)?;

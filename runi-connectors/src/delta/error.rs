@@ -29,16 +29,15 @@ pub(super) enum IncompatibleTable {
     )]
     RequiredColumn(String),
     #[error(
-        "the sink does not write {}, so the rows that it replaces would lose values that another \
-         tool has written; declare these columns and supply their values, or write to a new table",
+        "the sink does not write {}, and cannot keep `variant` values in the rows that it \
+         replaces; use `mode=append`, or write to a new table",
         quoted_list(.0)
     )]
-    ForeignColumns(Vec<String>),
+    VariantColumns(Vec<String>),
     #[error(
-        "the stored rows of this interval have values in {}, which another tool has added and the \
-         sink does not write, so reloading them would lose these values; declare these columns and \
-         supply their values, or set them to null in the stored rows; to keep the values of whole \
-         columns, use `mode=merge`",
+        "the sink does not write {}, so the rows that it replaces would lose values that another \
+         tool or sink has written; declare these fields and supply their values, or set them to \
+         null in the stored rows; only `mode=merge` keeps values, and only those of whole columns",
         quoted_list(.0)
     )]
     ForeignValues(Vec<String>),

@@ -149,6 +149,7 @@ impl ExistingTable {
             path,
             stores: stores.clone(),
             cache: TableCache::default(),
+            writer: None,
             // The task keeps all rows that it does not name.
             mode: WriteMode::Append,
             keeps_rows: true,

@@ -41,8 +41,10 @@ impl StagedTable {
             Some(_) => UpdateCount::NewRows,
             None => UpdateCount::MatchedKeys,
         };
+        let config = state.snapshot().table_configuration();
         let plan = SearchPlan {
             columns: state.schema().as_ref().clone(),
+            protected: self.table.protected_fields(config)?,
             allows_vectors: self.table.allows_vectors(state),
             updates: self.table.counts_updates.then_some(updates),
             lists_loads: self.dataset.tags_interval_rows() && self.keys.is_some(),

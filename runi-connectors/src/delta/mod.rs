@@ -94,6 +94,10 @@ pub struct DeltaSinkTable {
     stores: ObjectStores,
     #[serde(skip)]
     cache: TableCache,
+    /// The [seed](runi_io::dataset::WriterState::seed) of the scenario, which survives its renames.
+    /// Phase one of a load sets it.
+    #[serde(default)]
+    writer: Option<String>,
     mode: WriteMode,
     /// Whether existing rows survive the commit. If not, it also replaces the schema.
     keeps_rows: bool,
@@ -175,6 +179,7 @@ impl DeltaSinkTable {
             path: target.to_owned(),
             stores: stores.clone(),
             cache: cache.clone(),
+            writer: None,
             mode: spec.mode.clone(),
             keeps_rows: spec.mode.is_incremental() && !is_replaced,
             counts_updates: is_upsert && spec.key_is_unique,
@@ -204,10 +209,7 @@ impl DeltaSinkTable {
         let config = found.config();
         table.schema =
             mapping::assign(&table.schema, config).map_err(|error| table.failed(error))?;
-        table.mapping = mapping::of_load(&table.schema, config);
-        if matches!(table.mode, WriteMode::History { .. }) {
-            table.mapping.columns.push(mapping::staged_only(DELETED));
-        }
+        table.mapping = table.mapping_for(config);
 
         let incompatible = |error: IncompatibleTable| rejected(error.to_string());
         if table.keeps_rows {
@@ -224,8 +226,16 @@ impl DeltaSinkTable {
 
         ownership::check_metadata_columns(spec, &found).map_err(incompatible)?;
         table.kept_columns = table.columns_to_keep(config).map_err(incompatible)?;
-        table.check_overwrite(&found, &spec.dataset)?;
         Ok(table)
+    }
+
+    /// The column mapping with which the load reads and writes this version of the table.
+    fn mapping_for(&self, config: &TableConfiguration) -> ColumnMapping {
+        let mut current = mapping::of_load(&self.schema, config);
+        if matches!(self.mode, WriteMode::History { .. }) {
+            current.columns.push(mapping::staged_only(DELETED));
+        }
+        current
     }
 
     /// The newest version of the table, and its state.

@@ -1,45 +1,47 @@
-//! Protects the data that other tools have written to a table.
+//! Protects the data that other tools and other sinks have written to a table.
 //!
-//! A column or a nested field belongs to whoever has added it. Table properties record what Runi has
-//! done, so that they change together with the schema, and do not depend on the state.
-//!
-//! The record has only names, and cannot tell one sink from another. It therefore has no say in which
-//! values an upsert keeps, and only decides whether a load that cannot keep them fails.
+//! A load may lose the stored values of a field that it omits only if its own writer has written that
+//! field before. Table properties record this, so that they change together with the schema, and
+//! survive the loss of the state.
 
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
 use super::error::IncompatibleTable;
-use super::mapping;
 use super::nested::{FieldPath, nested_fields, values_at};
 use super::old_files::{OldFile, RowSubset};
-use super::replace::candidates;
 use super::schema::is_managed;
 use arrow::array::Array;
 use arrow::datatypes::Schema;
 use buoyant_kernel::table_configuration::TableConfiguration;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{DataType, Metadata, MetadataExt, StructType};
-use deltalake_core::table::state::DeltaTableState;
 use runi_formats::encode::EncodeError;
 use runi_formats::parquet::MappingMode;
 use runi_io::StorageError;
-use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, LoadId, Resolution, StateConflict};
+use runi_io::dataset::{DatasetSpec, LOAD_COLUMN, StateConflict};
 use runi_io::sink::SinkSpec;
 use runi_model::ir::{MetadataColumn, WriteMode};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The table property with the fields that belong to Runi, as a JSON array of [`FieldPath`]s.
-const OWN_FIELDS: &str = "runi.fields";
+/// The table property with the [`FieldOwners`], as JSON.
+const FIELD_OWNERS: &str = "runi.fields";
 
 /// The property that an unmanaged table has while Runi's last load is an overwrite.
 const OVERWRITTEN: &str = "runi.overwritten";
+
+/// The owner that all overwrites have in common. Each replaces the rows of the last one, whichever
+/// scenario has run it, so it may also replace its fields.
+const ALL_OVERWRITES: &str = "overwrite";
+
+/// The fields of each [writer](DeltaSinkTable::writer). A field can have several owners.
+type FieldOwners = BTreeMap<String, BTreeSet<FieldPath>>;
 
 impl DeltaSinkTable {
     /// The columns that an upsert omits, and whose stored values it keeps, whoever has added them.
     ///
     /// # Errors
-    /// If the upsert would lose the values of a field of another tool.
+    /// If the table has a `variant`, whose values cannot be kept.
     pub(super) fn columns_to_keep(
         &self,
         config: &TableConfiguration,
@@ -48,130 +50,176 @@ impl DeltaSinkTable {
             return Ok(Vec::new());
         }
 
+        let table = config.logical_schema();
+        let variants: Vec<String> = table
+            .fields()
+            .filter(|column| has_variant(column.data_type()))
+            .map(|column| column.name().clone())
+            .collect();
+        if !variants.is_empty() {
+            return Err(IncompatibleTable::VariantColumns(variants));
+        }
+
         // Without a unique key, no new row is the successor of a particular stored one.
         let updates_rows = self.counts_updates || matches!(self.mode, WriteMode::History { .. });
-        let table = config.logical_schema();
         let kept: Vec<String> = table
             .fields()
-            .filter(|column| updates_rows && !has_variant(column.data_type()))
             .map(|column| column.name().clone())
-            .filter(|name| !is_metadata_column(name) && !self.schema.contains(name))
+            .filter(|name| updates_rows && !is_metadata_column(name) && !self.schema.contains(name))
             .collect();
-
-        let lost = self.lost_fields(config, &kept);
-        if lost.is_empty() {
-            return Ok(kept);
-        }
-        Err(IncompatibleTable::ForeignColumns(dotted(&lost)))
+        Ok(kept)
     }
 
-    /// Fails if the stored rows of an interval have values in fields of other tools that their
-    /// replacements would lack. The commit fails if another writer changes these rows after `state`.
-    ///
-    /// `--force` does not lift this check, because it is the usual way to reload an interval.
-    pub(super) fn check_reload(
+    /// The fields that must be null in each row that the load removes, because it neither writes,
+    /// keeps nor owns them.
+    pub(super) fn protected_fields(
         &self,
-        state: &DeltaTableState,
-        load: LoadId,
-    ) -> Result<(), StorageError> {
-        let config = state.snapshot().table_configuration();
-        let lost = self.lost_fields(config, &self.kept_columns);
-        if lost.is_empty() {
-            return Ok(());
-        }
+        config: &TableConfiguration,
+    ) -> Result<Vec<FieldPath>, StorageError> {
+        let is_kept = |column: &String| self.kept_columns.contains(column);
+        let mut fields = self.omitted_foreign(config);
+        fields.retain(|path| !path.first().is_some_and(is_kept));
 
         // A field that is newer than the mapping of this load would seem to be null.
-        let rejected = |error: IncompatibleTable| StorageError::sink(&self.sink, error.to_string());
         let is_mapped = self.mapping.mode != MappingMode::None;
-        if is_mapped && self.mapping != mapping::of_load(&self.schema, config) {
-            return Err(rejected(IncompatibleTable::ChangedMapping));
+        if !fields.is_empty() && is_mapped && self.mapping != self.mapping_for(config) {
+            let error = IncompatibleTable::ChangedMapping;
+            return Err(StorageError::sink(&self.sink, error.to_string()));
         }
+        Ok(fields)
+    }
 
-        let files = candidates(state, Some(load), false);
-        for mut file in self.old_files(files.into_iter().map(|it| it.file).collect())? {
+    /// Fails if a matched row of the `files` has a value in one of the
+    /// [`protected`](Self::protected_fields) fields. The commit fails if another writer changes these
+    /// files in the meantime.
+    ///
+    /// `--force` does not lift this check, because it is the usual way to reload an interval.
+    pub(super) fn check_removed_rows(
+        &self,
+        files: &[OldFile],
+        protected: &[FieldPath],
+    ) -> Result<(), StorageError> {
+        let is_searched = |name: &String| protected.iter().any(|path| path.first() == Some(name));
+
+        for file in files {
             self.check_interrupt()?;
-            let stored = file.schema();
-            let mut columns = stored.fields().to_vec();
-            columns.retain(|column| lost.iter().any(|path| path.first() == Some(column.name())));
+            let mut columns = file.schema().fields().to_vec();
+            columns.retain(|column| is_searched(column.name()));
             if columns.is_empty() {
                 continue;
             }
 
-            file.search_load(&self.sink, load)?;
-            let filled = filled_fields(&file, Schema::new(columns), &lost)
+            let filled = filled_fields(file, Schema::new(columns), protected)
                 .map_err(|error| error.at(&self.sink, file.file.path()))?;
             if !filled.is_empty() {
-                return Err(rejected(IncompatibleTable::ForeignValues(dotted(&filled))));
+                let error = IncompatibleTable::ForeignValues(dotted(&filled));
+                return Err(StorageError::sink(&self.sink, error.to_string()));
             }
         }
         Ok(())
     }
 
-    /// Fails if an overwrite would destroy rows or columns of another tool's table. Only a full
-    /// refresh may.
+    /// Fails if an overwrite would drop the fields of another writer, or replace the rows of another
+    /// tool's table. Only a full refresh may.
     pub(super) fn check_overwrite(
         &self,
-        found: &TableSnapshot,
+        config: &TableConfiguration,
         spec: &DatasetSpec,
-    ) -> Result<(), StorageError> {
-        let config = found.config();
-        let is_checked = matches!(spec.resolution, Resolution::Strict | Resolution::Adopt);
-        if !is_checked || self.mode.is_incremental() || is_managed(config) {
+        has_rows: bool,
+    ) -> Result<(), StateConflict> {
+        let is_own_table = is_managed(config);
+        if is_own_table && (!has_rows || spec.is_quarantine) {
             return Ok(());
         }
 
         let columns = dotted(&self.omitted_foreign(config));
         if !columns.is_empty() {
-            return Err(StateConflict::ForeignColumns { columns }.into_error(&self.sink, spec));
+            return Err(StateConflict::ForeignColumns { columns });
         }
 
-        if !config.metadata().configuration().contains_key(OVERWRITTEN) {
-            let (_, stored) = self.wait(self.load_with_state())?;
-            if stored.has_rows {
-                return Err(StateConflict::ForeignRows.into_error(&self.sink, spec));
-            }
+        let is_confirmed = config.metadata().configuration().contains_key(OVERWRITTEN);
+        if has_rows && !is_own_table && !is_confirmed {
+            return Err(StateConflict::ForeignRows);
         }
         Ok(())
+    }
+
+    /// Records that the writer has created a table with the columns of the sink.
+    pub(super) fn record_creation(&self, metadata: Metadata) -> DeltaResult<Metadata> {
+        let names = self.owner_names().into_iter();
+        let owners: FieldOwners = names
+            .map(|name| (name, field_paths(&self.schema)))
+            .collect();
+        with_owners(metadata, &owners)
     }
 
     /// Records a load in the `metadata` that it commits. `columns` are those after the commit.
     ///
     /// A change of the metadata fails the transactions of other writers. Appends and upserts
-    /// therefore leave it alone, unless the schema has changed or they follow an overwrite.
+    /// therefore do not claim the fields that the owner of an unmanaged table has added.
     pub(super) fn record_ownership(
         &self,
         mut metadata: Metadata,
         config: &TableConfiguration,
         columns: &StructType,
     ) -> DeltaResult<Metadata> {
-        let is_overwrite = !self.mode.is_incremental();
-        let (earlier, existing) = (own_fields(config), field_paths(&config.logical_schema()));
-        let mut own = field_paths(columns);
-        own.retain(|path| is_overwrite || earlier.contains(path) || !existing.contains(path));
+        let names = self.owner_names();
+        if names.is_empty() {
+            return Ok(metadata);
+        }
 
-        let properties = config.metadata().configuration();
-        if own != earlier || is_managed(config) && !properties.contains_key(OWN_FIELDS) {
-            metadata = with_own_fields(metadata, &own)?;
+        let is_overwrite = !self.mode.is_incremental();
+        let earlier = field_owners(config);
+        let (existing, remaining) = (field_paths(&config.logical_schema()), field_paths(columns));
+
+        let written = field_paths(&self.schema);
+        let is_shared = |path: &FieldPath| {
+            is_managed(config) || earlier.values().any(|fields| fields.contains(path))
+        };
+        let mut claimed = remaining.clone();
+        claimed.retain(|path| {
+            is_overwrite || !existing.contains(path) || written.contains(path) && is_shared(path)
+        });
+
+        // A field that was dropped and added again is another field.
+        let mut owners = earlier.clone();
+        for fields in owners.values_mut() {
+            fields.retain(|path| existing.contains(path) && remaining.contains(path));
+        }
+        for name in &names {
+            let own = owners.entry(name.clone()).or_default();
+            own.extend(claimed.iter().cloned());
+        }
+        owners.retain(|name, own| !own.is_empty() && (self.keeps_rows || names.contains(name)));
+
+        if owners != earlier {
+            metadata = with_owners(metadata, &owners)?;
         }
 
         if is_overwrite && !is_managed(config) {
             metadata = metadata.add_config_key(OVERWRITTEN.to_owned(), true.to_string())?;
-        } else if properties.contains_key(OVERWRITTEN) {
+        } else if config.metadata().configuration().contains_key(OVERWRITTEN) {
             metadata = metadata.remove_config_key(OVERWRITTEN)?;
         }
         Ok(metadata)
     }
 
-    /// The omitted fields of other tools that are outside of the `kept` columns.
-    fn lost_fields(&self, config: &TableConfiguration, kept: &[String]) -> Vec<FieldPath> {
-        let mut lost = self.omitted_foreign(config);
-        lost.retain(|path| path.first().is_none_or(|column| !kept.contains(column)));
-        lost
+    /// The keys of the load in the [`FieldOwners`]. Maintenance has none.
+    fn owner_names(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.writer.clone());
+        if !self.mode.is_incremental() {
+            names.push(ALL_OVERWRITES.to_owned());
+        }
+        names
     }
 
-    /// The outermost fields of other tools that the sink does not write.
+    /// The outermost fields of the table that the sink neither writes nor owns.
     fn omitted_foreign(&self, config: &TableConfiguration) -> Vec<FieldPath> {
-        let (written, own) = (field_paths(&self.schema), own_fields(config));
+        let (owners, names) = (field_owners(config), self.owner_names());
+        let own = names.iter().filter_map(|name| owners.get(name));
+        let own: BTreeSet<FieldPath> = own.flatten().cloned().collect();
+        let written = field_paths(&self.schema);
+
         let mut omitted = field_paths(&config.logical_schema());
         omitted.retain(|path| !written.contains(path) && !own.contains(path));
 
@@ -181,11 +229,6 @@ impl DeltaSinkTable {
         };
         omitted.iter().filter(is_outermost).cloned().collect()
     }
-}
-
-/// Records that Runi has created a table with these `columns`.
-pub(super) fn record_creation(metadata: Metadata, columns: &StructType) -> DeltaResult<Metadata> {
-    with_own_fields(metadata, &field_paths(columns))
 }
 
 /// Fails if a workspace setting alone would add metadata columns to the table of another tool.
@@ -223,19 +266,17 @@ fn filled_fields(
     Ok(Vec::from_iter(filled))
 }
 
-/// The fields that belong to Runi. A managed table without a record was handed over as a whole.
-fn own_fields(config: &TableConfiguration) -> BTreeSet<FieldPath> {
-    match config.metadata().configuration().get(OWN_FIELDS) {
-        // A damaged record protects all fields.
-        Some(record) => serde_json::from_str(record).unwrap_or_default(),
-        None if is_managed(config) => field_paths(&config.logical_schema()),
-        None => BTreeSet::new(),
-    }
+/// A missing or damaged record has no owners, and so protects all fields.
+fn field_owners(config: &TableConfiguration) -> FieldOwners {
+    let record = config.metadata().configuration().get(FIELD_OWNERS);
+    record
+        .and_then(|record| serde_json::from_str(record).ok())
+        .unwrap_or_default()
 }
 
-fn with_own_fields(metadata: Metadata, own: &BTreeSet<FieldPath>) -> DeltaResult<Metadata> {
-    let record = serde_json::to_string(own)?;
-    Ok(metadata.add_config_key(OWN_FIELDS.to_owned(), record)?)
+fn with_owners(metadata: Metadata, owners: &FieldOwners) -> DeltaResult<Metadata> {
+    let record = serde_json::to_string(owners)?;
+    Ok(metadata.add_config_key(FIELD_OWNERS.to_owned(), record)?)
 }
 
 /// All columns and their nested fields, except for Runi's metadata columns.

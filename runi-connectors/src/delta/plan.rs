@@ -70,6 +70,7 @@ impl StagedTable {
                 TargetChanges::default(),
             ),
             LoadAction::Write(replaced) => {
+                self.table.writer = Some(update.writer_seed().to_string());
                 let (change, mut changes) = self.plan_write(found, &stored, replaced)?;
                 if update.needs_series() {
                     changes.series = self.table.stored_series(found)?;
@@ -110,6 +111,7 @@ impl StagedTable {
             return Ok(DeltaCommit::Interval { state, table: None });
         };
 
+        self.table.writer = Some(load.writer_seed().to_string());
         let (change, mut changes) = self.plan_write(found, stored, replaced)?;
         if load.needs_series() {
             changes.series = self.table.stored_series(found)?;
@@ -263,6 +265,13 @@ impl StagedTable {
         let config = found.map(TableSnapshot::config);
         if let Some(config) = config {
             self.update_kept_columns(config)?;
+
+            // Only a full refresh plans to replace all rows.
+            if !self.table.mode.is_incremental() && replaced != ReplacedRows::All {
+                self.table
+                    .check_overwrite(config, &self.dataset, stored.has_rows)
+                    .map_err(|conflict| self.conflict(conflict))?;
+            }
         }
 
         // An overwrite is simply repeated if its rows are in doubt, so it needs no checksum.
@@ -374,10 +383,7 @@ impl StagedTable {
                 }
                 None
             }
-            ReplacedRows::Interval(load) => {
-                self.table.check_reload(state, load)?;
-                Some(load)
-            }
+            ReplacedRows::Interval(load) => Some(load),
             ReplacedRows::None | ReplacedRows::All => None,
         };
         self.replace(state, interval, hashed)

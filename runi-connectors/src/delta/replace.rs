@@ -6,6 +6,7 @@ use super::checksum::{HashedColumns, SearchedRows};
 use super::commit::RemovedFiles;
 use super::data_file::NewFile;
 use super::file_statistics::FileStatistics;
+use super::nested::FieldPath;
 use super::old_files::{ListedFile, OldFile, RowSubset, list, removed};
 use super::vectors::DeletionVectors;
 use crate::common::new_keys::{KeySet, NewKeys, RankedKeySet};
@@ -71,6 +72,8 @@ impl ReplacedFiles {
 pub(super) struct SearchPlan {
     /// The columns of the table before the commit.
     pub(super) columns: StructType,
+    /// See [`DeltaSinkTable::protected_fields`].
+    pub(super) protected: Vec<FieldPath>,
     pub(super) allows_vectors: bool,
     /// `None` unless a key identifies a row.
     pub(super) updates: Option<UpdateCount>,
@@ -189,6 +192,7 @@ impl DeltaSinkTable {
             replaced.updated = self.search_keys(&mut files, keys, plan.updates, found)?;
         }
         files.retain(|file| file.count(RowSubset::Matched) > 0);
+        self.check_removed_rows(&files, &plan.protected)?;
 
         if plan.allows_vectors {
             replaced.vectors = self.vectors(&files, staging)?;

@@ -21,6 +21,14 @@ pub(super) fn to_io_error(error: object_store::Error) -> io::Error {
     }
 }
 
+/// Whether a store has refused a listing without calling it a denial. Azure hides a container from
+/// anonymous readers of its public blobs, and some gateways only serve objects.
+pub(super) fn refuses_listing(error: &object_store::Error) -> bool {
+    let text = with_causes(error);
+    text.split_once("status code: ")
+        .is_some_and(|(_, status)| status.starts_with("404") || status.starts_with("405"))
+}
+
 /// Explains why a client cannot be built. The library quotes the settings that it rejects, which
 /// may be secrets in any escaped form, so its message only selects a fixed text.
 pub(super) fn invalid_settings(error: &object_store::Error) -> &'static str {

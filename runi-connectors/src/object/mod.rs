@@ -201,6 +201,12 @@ impl StateStore for ObjectStoreConnector {
     fn count_rows(&self, target: &StateTarget<'_>) -> Result<u64, StorageError> {
         state_file::count_rows(&self.stores, target, self)
     }
+
+    fn has_objects_below(&self, target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        let address = target.location.path.as_str();
+        let (store, prefix) = self.stores.get(address)?;
+        read::has_objects_below(store, prefix).map_err(StorageError::io("read", address))
+    }
 }
 
 /// The part of an address after the bucket.

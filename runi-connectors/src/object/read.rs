@@ -1,5 +1,6 @@
 //! Finds objects.
 
+use super::errors::refuses_listing;
 use super::parts::ObjectContent;
 use super::{ObjectStores, wait};
 use futures::TryStreamExt;
@@ -180,7 +181,19 @@ fn table_of_log_file(object: &Path) -> Option<String> {
 /// Looks for a Delta log in a directory above the prefix of a source.
 fn has_delta_log(store: Arc<dyn ObjectStore>, directory: &str) -> io::Result<bool> {
     let log = Path::parse(format!("{directory}/{DELTA_LOG}")).map_err(io::Error::other)?;
-    match wait(async move { store.list(Some(&log)).try_next().await }) {
+    has_objects_below(store, log)
+}
+
+/// Whether any object is below `prefix`. `false` if the user may not list it.
+pub(super) fn has_objects_below(store: Arc<dyn ObjectStore>, prefix: Path) -> io::Result<bool> {
+    let first = wait(async move {
+        match store.list(Some(&prefix)).try_next().await {
+            Err(error) if refuses_listing(&error) => Ok(None),
+            first => first,
+        }
+    });
+
+    match first {
         Ok(first) => Ok(first.is_some()),
         // The credentials may be limited to the prefix of the source.
         Err(error)

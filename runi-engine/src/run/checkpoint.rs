@@ -13,7 +13,7 @@ use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
 use super::since::{
     IncrementalSource, NewRowFilter, OldRecords, ReadInputs, Redelivery, SinkKinds,
-    SourceCheckpoint, SourceSettings,
+    SourceCheckpoint, SourceSettings, ordering_fields,
 };
 use super::stream::StreamState;
 use crate::error::EngineError;
@@ -465,6 +465,7 @@ impl ResumePoint {
             sinks.upserts || nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
         self.read.only_merges = sinks.only_merges;
         self.read.applies_deletes = sinks.applies_deletes;
+        self.read.ordering_fields = ordering_fields(pipeline);
         self.read.sinks_ahead = self.ahead.len();
         self.read.on_rewrite = match (sinks.appends, self.accepts_gaps) {
             (false, _) => RewritePolicy::Reread,

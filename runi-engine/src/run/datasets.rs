@@ -772,7 +772,7 @@ impl SinkDataset {
             };
         }
 
-        let reconciled = match stored.reconcile(&spec) {
+        let mut reconciled = match stored.reconcile(&spec) {
             // Users may restore or edit a quarantine.
             Err(_) if is_quarantine => {
                 spec.resolution = Resolution::Adopt;
@@ -785,6 +785,12 @@ impl SinkDataset {
         }
         .map_err(|conflict| conflict.into_error(&sink.name, &spec))?;
         spec.load = reconciled.load_id(&spec);
+
+        // `--adopt --force` appends the batch instead.
+        if options.force {
+            let notices = &mut reconciled.notices;
+            notices.retain(|notice| *notice != StateNotice::LastBatchAssumed);
+        }
 
         let findings = if is_known && !is_quarantine {
             Findings::new(pipeline, sink, &spec, &stored, &reconciled)

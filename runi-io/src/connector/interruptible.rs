@@ -112,4 +112,8 @@ impl StateStore for InterruptibleStore {
     fn replaced_columns(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
         self.read(target, |store, target| store.replaced_columns(target))
     }
+
+    fn has_objects_below(&self, target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        self.read(target, |store, target| store.has_objects_below(target))
+    }
 }

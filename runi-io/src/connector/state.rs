@@ -111,4 +111,13 @@ pub trait StateStore: Debug + Send + Sync {
     fn replaced_columns(&self, _target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
         Ok(Vec::new())
     }
+
+    /// Whether an object store has any object below the path of `target`. `false` if the user may
+    /// not list them, and for other kinds of storage.
+    ///
+    /// # Errors
+    /// When the store cannot be reached.
+    fn has_objects_below(&self, _target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        Ok(false)
+    }
 }

@@ -113,6 +113,12 @@ impl Baseline {
         state?.writers.get(id)
     }
 
+    /// The [`WriterState::seed`] that the writer has, or gets with its first load.
+    pub(super) fn seed(&self, state: Option<&DatasetState>, spec: &DatasetSpec) -> Fingerprint {
+        self.stored_writer(state, spec)
+            .map_or_else(|| unused_seed(state, &spec.writer), |writer| writer.seed)
+    }
+
     /// The writer, without the loads whose rows are gone or in doubt.
     pub(super) fn writer(&self, state: Option<&DatasetState>, spec: &DatasetSpec) -> WriterState {
         let mut writer = self
@@ -125,8 +131,14 @@ impl Baseline {
         if self.discards_loads(spec) || is_in_doubt && spec.can_reload() && !keeps_loads {
             writer.forget_loads();
         } else if is_in_doubt {
-            // The user has adopted the rows. The checkpoint stays, but its load cannot be found.
-            writer.last = None;
+            // The user has adopted the rows, so the checkpoint stays. So does the last batch of an
+            // append that must not add it twice, although its rows can no longer be found.
+            let keeps_batch = spec.adopts()
+                && self.has_rows
+                && !spec.is_idempotent()
+                && !spec.tolerates_duplicates();
+            writer.last = writer.last.filter(|_| keeps_batch);
+            writer.is_last_assumed = writer.last.is_some();
             writer.displaced = None;
             writer.has_diverged = false;
         }

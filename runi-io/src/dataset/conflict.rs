@@ -123,7 +123,7 @@ pub enum StateConflict {
     ForeignRows,
 
     #[error(
-        "this run would overwrite it and drop {}, which another tool has written",
+        "this run would overwrite it and drop {}, which another tool or sink has written",
         quoted(columns)
     )]
     ForeignColumns { columns: Vec<String> },
@@ -192,6 +192,13 @@ pub enum StateConflict {
         plural(*stored, "row")
     )]
     SourcesReplaced { stored: u64, loaded: u64 },
+
+    #[error(
+        "this interval has {} from before a key or its time column changed, and this run would \
+         replace them with only {loaded}, although the sources may have purged the others",
+        plural(*stored, "row")
+    )]
+    BasisChanged { stored: u64, loaded: u64 },
 
     #[error("it was loaded with `mode=history`, and another mode would not preserve its versions")]
     HistoryReplaced,
@@ -304,6 +311,7 @@ impl StateConflict {
             | Self::WouldEmptyInterval { .. }
             | Self::IntervalPurged { .. }
             | Self::SourcesReplaced { .. }
+            | Self::BasisChanged { .. }
             | Self::HistoryReplaced
             | Self::VersionsRewritten { .. }
             | Self::Cascade { .. } => DELETE_REJECTED.id,
@@ -386,10 +394,12 @@ impl StateConflict {
                 "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
             ),
             Self::Diverged if spec.mode == WriteMode::Append && spec.interval.is_none() => format!(
-                "`--adopt` keeps its rows and appends all that the run reads, which may duplicate \
-                 the last batch, so use it only once the run reads new rows alone; it does not \
-                 reload rows that a restore has removed; to delete all of its rows, including \
-                 those of other tools, {refresh}"
+                "if it still has its last load, as after a compaction, continue with {adopt}, \
+                 which skips the input that its state records as loaded; if a restore has removed \
+                 that load and no source has `since=`, append the input with `runi run {scenario} \
+                 --adopt --force`, which may duplicate the last batch in any other case; neither \
+                 brings back other lost rows; to delete all of its rows, including those of other \
+                 tools, {refresh}"
             ),
             Self::Diverged => format!(
                 "if its rows were changed on purpose, continue with `--adopt`; after a restore, \
@@ -449,6 +459,9 @@ impl StateConflict {
                 .to_owned(),
             Self::SourcesReplaced { .. } => "add `--adopt` to keep the loaded intervals, choose a \
                  later `--start`, or add `--force` if the new sources are complete"
+                .to_owned(),
+            Self::BasisChanged { .. } => "add `--adopt` to keep the loaded intervals, or add \
+                 `--force` if the sources are complete"
                 .to_owned(),
             Self::WouldEmptyInterval { .. } => format!(
                 "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"
@@ -526,6 +539,13 @@ pub enum StateNotice {
 
     #[error("was adopted despite this difference: {0}")]
     Adopted(StateConflict),
+
+    #[error(
+        "is assumed to still have its last batch, so unchanged input is not appended again; if a \
+         restore has removed that batch, append it with `--adopt --force` before the input \
+         changes, which may duplicate it in any other case"
+    )]
+    LastBatchAssumed,
 
     #[error("keeps the rows that older code has loaded, which now count as current")]
     CodeAdopted,

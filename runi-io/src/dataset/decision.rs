@@ -15,6 +15,7 @@
 //! | An append gains `since=`, and has other inputs. | `MissingCheckpoint` |
 //! | The table has committed a batch that the other outputs lack. | replace the previous load |
 //! | The earlier rows of the interval lack its ID. | `IntervalsChanged` |
+//! | The last batch is only assumed to be stored, and `--adopt --force` denies that. | add |
 //! | Without hashes, an append cannot tell whether it has the batch. | `BatchUnknown` |
 //!
 //! Otherwise, the kind of the load decides:
@@ -28,7 +29,8 @@
 //!
 //! *Add* applies the write mode, so it may also upsert or overwrite. An overwrite, and an upsert
 //! that repairs its table, are written even for the same inputs and code. With `--adopt`, an append
-//! keeps a batch that it would otherwise replace.
+//! keeps a batch that it would otherwise replace. A batch that is only assumed to be stored cannot be
+//! replaced, which is `LoadNotFound`.
 //!
 //! A snapshot also replaces the previous load if its inputs only differ because an upstream dataset
 //! has rewritten the same batches. It is not skipped, because the rows may have changed.
@@ -57,6 +59,16 @@ pub(super) struct LoadComparison<'a> {
 
 impl LoadComparison<'_> {
     pub(super) fn decide(&self, sink: &str) -> Result<LoadAction, StateConflict> {
+        let action = self.choose_action(sink)?;
+        let replaces_last = matches!(action, LoadAction::Write(ReplacedRows::LastLoad { .. }));
+
+        if replaces_last && self.writer.has_assumed_rows() {
+            return Err(StateConflict::LoadNotFound);
+        }
+        Ok(action)
+    }
+
+    fn choose_action(&self, sink: &str) -> Result<LoadAction, StateConflict> {
         let Self { spec, batch, .. } = self;
         if spec.resolution == Resolution::FullRefresh {
             return Ok(LoadAction::Write(ReplacedRows::All));
@@ -93,6 +105,9 @@ impl LoadComparison<'_> {
             return Err(StateConflict::IntervalsChanged);
         }
 
+        if self.lacks_assumed_batch() {
+            return Ok(LoadAction::Write(ReplacedRows::None));
+        }
         if self.may_repeat_batch() {
             return self.decide_unknown_batch();
         }
@@ -155,7 +170,8 @@ impl LoadComparison<'_> {
     fn redo_partial_commit(&self) -> LoadAction {
         let Self { spec, record, .. } = self;
         let has_batch = self.has_same_inputs()
-            && self.previous.map(|previous| previous.rows) == Some(record.rows);
+            && self.previous.map(|previous| previous.rows) == Some(record.rows)
+            && !self.lacks_assumed_batch();
 
         if has_batch && spec.mode == WriteMode::Append && spec.adopts() {
             LoadAction::RecordOnly
@@ -195,6 +211,13 @@ impl LoadComparison<'_> {
         } else {
             self.add_or_redo_batch()
         }
+    }
+
+    /// Whether the user says that the dataset lacks the last batch, which nothing else can tell.
+    fn lacks_assumed_batch(&self) -> bool {
+        let Self { spec, batch, .. } = self;
+
+        self.writer.has_assumed_rows() && !spec.is_idempotent() && spec.adopts() && batch.is_forced
     }
 
     /// For a batch that may be the previous one. `--force` alone is too common to mean that it is
@@ -252,7 +275,7 @@ impl LoadComparison<'_> {
         };
 
         let versions = previous.input_versions.zip(record.input_versions);
-        let may_be_purged = record.rows == 0
+        let may_be_purged = (record.rows == 0 || record.rows < previous.rows)
             && previous.has_other_basis(record.basis())
             && !previous.is_corrected_by(record);
         // The versions of other sources do not show a change of the interval's input.
@@ -518,8 +541,8 @@ impl LoadComparison<'_> {
         }
 
         // After another tool has changed the rows, `--adopt` gives up the search for them.
-        let is_searched =
-            spec.resolution == Resolution::Strict || stored.integrity == RowIntegrity::Intact;
+        let is_searched = spec.resolution == Resolution::Strict
+            || stored.integrity == RowIntegrity::Intact && !self.writer.is_last_assumed;
         match self.writer.last {
             Some((load, record)) if record.rows > 0 && is_searched => ReplacedRows::LastLoad {
                 load,

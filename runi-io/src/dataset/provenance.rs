@@ -364,6 +364,10 @@ pub struct WriterState {
     pub seed: Fingerprint,
     /// The latest load without an interval.
     pub last: Option<(LoadId, LoadRecord)>,
+    /// Whether only `--adopt` vouches for the rows of that load. Its batch is recognized, but its ID
+    /// may match no rows or, after a restore, those of another load.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_last_assumed: bool,
     /// In a quarantine, the load before the latest batches without valid rows. For the other sinks
     /// of the scenario, it is still the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -415,8 +419,14 @@ impl WriterState {
 
     /// The loads without an interval whose rows a later run may still replace.
     pub fn replaceable_loads(&self) -> impl Iterator<Item = LoadId> + use<> {
-        let loads = [self.last, self.displaced].into_iter().flatten();
+        let last = self.last.filter(|_| !self.is_last_assumed);
+        let loads = [last, self.displaced].into_iter().flatten();
         loads.map(|(load, _)| load)
+    }
+
+    /// Whether the last load has written rows that the dataset is only assumed to have.
+    pub(super) fn has_assumed_rows(&self) -> bool {
+        self.is_last_assumed && self.last.is_some_and(|(_, record)| record.rows > 0)
     }
 
     /// Identifies all code that has produced the rows, including that of upstream scenarios. It also
@@ -487,6 +497,7 @@ impl WriterState {
             upstream_code: BTreeSet::new(),
             seed,
             last: None,
+            is_last_assumed: false,
             displaced: None,
             intervals: IntervalLoads::default(),
             needs_reload: BTreeSet::new(),
@@ -513,6 +524,7 @@ impl WriterState {
     /// Forgets all loads and the checkpoint, so that the writer loads everything again.
     pub(super) fn forget_loads(&mut self) {
         self.last = None;
+        self.is_last_assumed = false;
         self.displaced = None;
         self.intervals.clear();
         self.needs_reload.clear();

@@ -5,7 +5,7 @@
 //! | The state is lost. | `StateLost`, unless all rows are replaced | starts a new state |
 //! | Another tool has written all rows. | `UnknownRows`, if they could be duplicated | the same |
 //! | The target is empty. | forgets all loads | the same |
-//! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint |
+//! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint and the last batch |
 //! | A key, its types or a mask differs. | the conflicts of the layout | accepts all but a narrower key |
 //! | The metadata columns of files differ. | `MetadataColumnsChanged` | keeps the files |
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
@@ -230,6 +230,11 @@ impl StoredDataset {
             .filter(|conflict| !matches!(conflict, StateConflict::KeyChanged { .. }))
             .map(StateNotice::Adopted)
             .collect();
+
+        let adopted = baseline.writer(self.state.as_ref(), spec);
+        if adopted.has_assumed_rows() && adopted.checkpoint.is_none() && !spec.is_idempotent() {
+            notices.push(StateNotice::LastBatchAssumed);
+        }
 
         if let Some(former) = &baseline.former_writer {
             let writer = former.replace('\0', "/");

@@ -1766,6 +1766,71 @@ mod divergence {
         assert_eq!(table.checkpoint(&spec), Some(3));
     }
 
+    /// An append whose batch `a` may or may not have survived.
+    fn diverged_append() -> Table {
+        let mut table = Table::default();
+        table.load(&append("load"), &batch("a"));
+        table.0.integrity = RowIntegrity::Diverged;
+        table
+    }
+
+    #[test]
+    fn an_adopted_append_still_recognizes_its_last_batch() {
+        let (mut table, spec) = (diverged_append(), append("load"));
+        let adopt = resolving(Resolution::Adopt, spec.clone());
+        let notices = table.notices(&adopt);
+        assert!(notices.contains(&StateNotice::LastBatchAssumed));
+        assert_eq!(table.clone().load(&adopt, &batch("b")), ADDS);
+
+        let action = table.load(&adopt, &batch("a"));
+        assert_eq!(action, Some(LoadAction::RecordOnly));
+        assert_eq!(table.load(&spec, &batch("a")), None);
+
+        // After a restore, the ID of that load may belong to other rows.
+        let conflict = table.conflict(&spec, &forced("a"));
+        assert_eq!(conflict, StateConflict::LoadNotFound);
+
+        assert_eq!(table.load(&spec, &batch("b")), ADDS);
+        assert_eq!(table.load(&spec, &forced("b")), replaces_last(&spec));
+    }
+
+    #[test]
+    fn a_forced_adoption_appends_the_last_batch_once() {
+        let adopt = resolving(Resolution::Adopt, append("load"));
+        let mut adopted = diverged_append();
+        adopted.load(&adopt, &batch("a"));
+
+        for mut table in [diverged_append(), adopted] {
+            let actions = [(); 2].map(|()| table.load(&adopt, &forced("a")));
+            assert_eq!(actions, [ADDS, Some(LoadAction::RecordOnly)]);
+        }
+    }
+
+    #[test]
+    fn a_forced_adoption_appends_the_batch_that_other_outputs_lack() {
+        let adopt = resolving(Resolution::Adopt, append("load"));
+        let mut table = checkpointed(&append("load"));
+        table.0.integrity = RowIntegrity::Diverged;
+
+        for (is_forced, action) in [(false, Some(LoadAction::RecordOnly)), (true, ADDS)] {
+            let redone = BatchIdentity {
+                is_forced,
+                ..resumed("b", 1, 2, Some(2))
+            };
+            let plan = table.plan(&adopt, &redone, 2).unwrap();
+            assert_eq!(plan.map(|plan| plan.action), action);
+        }
+    }
+
+    #[test]
+    fn an_adopted_table_without_rows_lacks_its_last_batch() {
+        let mut table = diverged_append();
+        table.0.has_rows = false;
+
+        let adopt = resolving(Resolution::Adopt, append("load"));
+        assert_eq!(table.load(&adopt, &batch("a")), ADDS);
+    }
+
     #[test]
     fn an_upsert_that_needs_its_checkpoint_is_not_reloaded() {
         let spec = DatasetSpec {

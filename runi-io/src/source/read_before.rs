@@ -11,6 +11,7 @@ use runi_model::diagnostics::run::FILE_REWRITTEN;
 use runi_model::ir::{Compression, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
+use runi_model::sql::ColumnRef;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -72,6 +73,9 @@ pub struct ReadBefore {
     pub only_merges: bool,
     /// Whether all sinks also have `delete=`, so that a deleted row can be removed.
     pub applies_deletes: bool,
+    /// The fields of sources that must not decrease for a key, because a sink orders by them and
+    /// would ignore the change.
+    pub ordering_fields: BTreeSet<ColumnRef>,
     /// The number of sinks that already have some of the changes after [`Self::versions`].
     pub sinks_ahead: usize,
     files: ReadFiles,

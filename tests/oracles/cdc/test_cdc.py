@@ -329,6 +329,25 @@ def test_contracts_and_masks(follower, tmp_path):
     )
 
 
+@pytest.mark.fast
+def test_a_snapshot_of_only_invalid_rows_empties_no_target(follower, tmp_path):
+    publish(ORDERS, "insert into shop.orders values (1, 5, 'new', null)")
+    workspace = follower(tmp_path)
+    workspace.catch_up()
+
+    sql("truncate shop.orders; insert into shop.orders values (2, -1, 'new', null)")
+    output = workspace.run("run", exit=1)
+    assert "E0842" in output and "`allow_empty=true`" in output, output
+    assert workspace.rows() == "1|5|new|"
+
+    feature = workspace.read("features/follow.dsl")
+    workspace.write(
+        "features/follow.dsl", feature.replace(FOLLOWS, f"{FOLLOWS}, allow_empty=true")
+    )
+    workspace.run("run")
+    assert workspace.rows() == ""
+
+
 def test_open_transactions(follower, tmp_path):
     """A snapshot has a transaction that commits after its offset, and lacks one that is open. The changes have only the second."""
     publish()

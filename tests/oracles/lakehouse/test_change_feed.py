@@ -354,6 +354,100 @@ def test_the_order_of_a_feed_is_not_inferred(runi, tmp_path):
     replica.run("check")
 
 
+def ordered_replica(runi, root, ordered, deletes=False, options=""):
+    """A replica of the rows 0 to 2, whose `ordered` contracts have `order=part`."""
+    source = ", deleted=gone" * deletes
+    sink = "mode=merge" + ', delete="gone"' * deletes + options
+    replica = Replica(runi, root, source, sink)
+
+    key = lambda name: (
+        "@key(id, duplicates=keep_last, order=part)" if name in ordered else "@key(id)"
+    )
+    change = contract("Change", FIELDS + "; gone boolean" * deletes, key("Change"))
+    replica.write(
+        "contracts/all.contract", change + contract("Row", FIELDS, key("Row"))
+    )
+
+    replica.put(range(3), configuration=FEED)
+    replica.assert_catches_up()
+    return replica
+
+
+@pytest.mark.parametrize("cause", ["update", "restore"])
+@pytest.mark.parametrize(
+    ("ordered", "deletes", "options"),
+    [
+        (["Change"], False, ""),
+        (["Change"], False, ", allow_late=true"),
+        (["Row"], True, ""),
+        (["Change", "Row"], True, ""),
+    ],
+    ids=["inferred", "inferred-late", "sink", "both"],
+)
+def test_a_lower_ordering_value_is_never_ignored(
+    runi, tmp_path, ordered, deletes, options, cause
+):
+    replica = ordered_replica(runi, tmp_path, ordered, deletes, options)
+
+    # Equal values are applied, and only the net change of a row counts.
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 2")
+    replica.table().update(new_values={"part": 20}, predicate="id = 1")
+    replica.table().update(new_values={"part": 10}, predicate="id = 1")
+    replica.assert_catches_up()
+
+    if cause == "update":
+        replica.table().update(new_values={"part": 9}, predicate="id = 1")
+    else:
+        replica.table().restore(0)
+    replica.assert_fails("`part` has decreased")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    assert replica.rows("copy") == replica.rows("t")
+
+
+def test_a_sink_that_is_ahead_ignores_no_lower_ordering_value(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    replica.add_sink()
+    replica.run("run")
+    replica.table().update(new_values={"part": 20}, predicate="id = 1")
+    replica.run("run")
+    replica.run("table", "restore", "other", "--to", "0", "--yes")
+
+    replica.table().update(new_values={"part": 10}, predicate="id = 1")
+
+    replica.assert_fails("`part` has decreased")
+
+
+def test_a_sink_can_ask_for_the_highest_ordering_value(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], options=", allow_late=true")
+    before = replica.rows("copy")
+
+    replica.table().update(new_values={"part": 0}, predicate="id = 2")
+    replica.run("run")
+
+    assert replica.rows("copy") == before
+
+
+@pytest.mark.parametrize(("strict", "kept"), [("Change", ["new"]), ("Row", [])])
+def test_only_the_source_contract_keeps_the_last_valid_version(
+    runi, tmp_path, strict, kept
+):
+    replica = Replica(runi, tmp_path)
+    fields = lambda name: FIELDS + " @required" * (name == strict)
+    change = contract("Change", fields("Change") + "; gone boolean", "@key(id)")
+    row = contract("Row", fields("Row"), "@key(id)")
+    replica.write("contracts/all.contract", change + row)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+
+    replica.table().update({"v": "null"}, predicate="id = 1")
+    assert "1 quarantined" in replica.run("run")
+    assert [row["v"] for row in replica.rows("copy") if row["id"] == 1] == kept
+
+    replica.table().update(new_values={"v": "corrected"}, predicate="id = 1")
+    replica.assert_catches_up()
+
+
 def test_deletes_from_replaced_columns_fail(runi, tmp_path):
     replica = Replica(runi, tmp_path)
     replica.put(range(3), configuration=FEED)

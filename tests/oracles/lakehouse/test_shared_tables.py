@@ -428,6 +428,27 @@ def test_a_reload_does_not_null_undeclared_fields(table, ty, ours, theirs, field
     assert table.rows()[0] == filled
 
 
+def test_a_reload_does_not_null_the_column_of_another_sink(table):
+    table.load_day(1, rows("a"))
+    table.write(
+        "contracts/score.contract", ROW.replace("Row", "Score") + "  score  int64\n"
+    )
+    table.write("scores.jsonl", '{"id": 2, "v": "b", "score": 7}\n')
+    table.write(
+        "features/scores.dsl",
+        "Feature: Scores\n\nScenario: Scores\n"
+        '  @source(type=json, path="scores.jsonl", contract=Score) as scores\n'
+        '  @sink(type=delta, path="t", contract=Score, mode=append)\n',
+    )
+    table.run("run", "scores")
+    DeltaTable(table.path).update(new_values={"score": 9}, predicate="id = 1")
+
+    output = table.load_day(1, rows("c"), exit=1)
+
+    assert "E0822" in output and "`score`" in output
+    assert [row["score"] for row in table.rows()] == [9, 7]
+
+
 @pytest.mark.parametrize("required", ["  @required", ""])
 def test_a_column_in_another_case_is_named(table, required):
     table.create([{"id": 1, "V": "a", "note": "x"}])
@@ -694,6 +715,17 @@ def test_an_expired_compaction_names_the_risks_of_each_remedy(table):
     assert "has no log that shows how" in output
     assert "may duplicate the last batch" in output
     assert "including those of other tools" in output
+
+    assert "`runi run s --adopt`" in output
+    before = table.rows()
+    adopted = " ".join(table.run("run", "s", "--adopt").split())
+    assert "is assumed to still have its last batch" in adopted
+    table.run("run", "s")
+    assert table.rows() == before
+
+    forced = " ".join(table.run("run", "s", "--adopt", "--force").split())
+    assert "is assumed" not in forced
+    assert len(table.rows()) == len(before) + 1
 
 
 def test_a_full_refresh_previews_the_columns_that_it_drops(table):

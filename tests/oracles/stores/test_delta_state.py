@@ -26,6 +26,20 @@ Scenario: Load
   @sink(type=delta, path="out", contract=Row, mode=append)
 """
 
+COPY = """Feature: Load
+
+Scenario: Load
+  @source(type=csv, path="in.csv", contract=Row) as rows
+  @sink(type=delta, path="s3://bucket/people", contract=Row, mode=append)
+"""
+
+EXPORT = """Feature: Export
+
+Scenario: Export
+  @source(type=parquet, path="s3://bucket/people/{path}", contract=Open) as rows
+  @sink(type=csv, path="public.csv")
+"""
+
 
 def files(feature):
     return {
@@ -56,6 +70,32 @@ def test_small_loads_make_few_requests(runi, s3, tmp_path):
 
     assert ids("s3://bucket/small", s3.reader) == list(range(12))
     assert 0 < len(requests) <= 1.5 * DELTALAKE_REQUESTS, "\n".join(requests)
+
+
+@pytest.mark.parametrize("labels", ["", "@pii(email) @access(support)"])
+def test_a_data_file_is_read_only_if_its_table_has_no_labels(
+    runi, s3, tmp_path, labels
+):
+    workspace = Workspace(runi, tmp_path, files(COPY), s3.settings)
+    workspace.write(
+        "contracts/row.contract",
+        f"Contract: Row\n  email  string  {labels}\n\nContract: Open\n  email  string\n",
+    )
+    workspace.write("in.csv", "email\nann@example.com\n")
+    workspace.run("run")
+
+    [key] = [key for key in s3.keys("people/") if key.endswith(".parquet")]
+    s3.put("people/_change_data/one.parquet", s3.get(key))
+
+    for path in [key.removeprefix("people/"), "_change_data/*.parquet"]:
+        # The reader knows nothing about the writer.
+        workspace.write("features/load.dsl", EXPORT.format(path=path))
+        if labels:
+            assert "E0850" in workspace.run("run", exit=1)
+            assert not (tmp_path / "public.csv").exists()
+        else:
+            workspace.run("run")
+            assert workspace.read("public.csv") == "email\nann@example.com\n"
 
 
 def test_days_survive_foreign_maintenance_and_restores(runi, tmp_path):

@@ -199,6 +199,11 @@ impl PlannedLoad {
         self.commit.plan.action
     }
 
+    /// See [`StateUpdate::writer_seed`](runi_io::dataset::StateUpdate::writer_seed).
+    pub(crate) fn writer_seed(&self) -> Fingerprint {
+        self.commit.plan.update.writer_seed()
+    }
+
     /// See [`StateUpdate::needs_series`](runi_io::dataset::StateUpdate::needs_series).
     pub(crate) fn needs_series(&self) -> bool {
         self.commit.plan.update.needs_series()

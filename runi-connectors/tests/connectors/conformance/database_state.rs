@@ -260,6 +260,26 @@ fn a_restored_keyed_table_is_loaded_again() {
 }
 
 #[test]
+fn an_adoption_only_appends_the_last_batch_again_if_it_is_forced() {
+    let fixture = table();
+    fixture.load_of("a", &[1]).run();
+    execute(&fixture, BACK_UP);
+    let mut last = fixture.load_of("b", &[2]);
+    last.run();
+    execute(&fixture, RESTORE);
+    assert_eq!(last.rejection(), "E0841");
+
+    last.dataset.resolution = Resolution::Adopt;
+    last.try_run().unwrap();
+    assert_eq!((fixture.ids(), integrity(&fixture)), (vec![1], Intact));
+
+    last.batch.is_forced = true;
+    assert_eq!(last.run(), [1, 0, 0]);
+    last.try_run().unwrap();
+    assert_eq!((fixture.ids(), integrity(&fixture)), (vec![1, 2], Intact));
+}
+
+#[test]
 fn deleting_a_small_last_load_is_not_a_restore() {
     // An overwrite has no other rows.
     for mode in 0..3 {

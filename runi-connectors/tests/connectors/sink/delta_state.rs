@@ -34,9 +34,12 @@ const VACUUM: MaintenanceTask<'static> = MaintenanceTask::Vacuum(Some(Duration {
 /// Something that another tool does to a table.
 type ForeignChange = fn(&Table);
 
-/// One run of the only writer.
+/// One run of a writer.
 #[derive(Clone)]
 struct Load {
+    writer: &'static str,
+    /// The writer whose loads `--adopt` takes over.
+    former_writer: Option<&'static str>,
     scenario: &'static str,
     mode: WriteMode,
     /// A day in January.
@@ -51,6 +54,8 @@ struct Load {
 
 fn append(inputs: &'static str) -> Load {
     Load {
+        writer: "writer",
+        former_writer: None,
         scenario: "load",
         mode: WriteMode::Append,
         day: None,
@@ -173,11 +178,12 @@ impl Table {
         let is_per_interval = path != self.template;
         let dataset = DatasetSpec {
             scenario: load.scenario.to_owned(),
-            writer: "writer".to_owned(),
+            writer: load.writer.to_owned(),
+            former_writer: load.former_writer.map(str::to_owned),
             interval,
             is_per_interval,
             load: interval.map_or_else(LoadId::random, |day| {
-                LoadId::of_interval(Fingerprint::of(["writer"]), day)
+                LoadId::of_interval(Fingerprint::of([load.writer]), day)
             }),
             deletes: DeletePolicy {
                 allows_empty: false,
@@ -976,6 +982,139 @@ fn a_removed_column_belongs_to_runi_even_without_the_state() {
     table.load(&replace("b"), &ids(&[1]));
 
     assert_eq!(table.rows(), ["1,", "2,6", "9,"]);
+}
+
+/// Rows with a struct `s` that has these fields.
+fn with_struct(ids: &[i64], fields: &[&str]) -> RecordBatch {
+    let fields = batch(fields.iter().map(|name| (*name, numbers(ids))).collect());
+    let record: ArrayRef = Arc::new(StructArray::from(fields));
+    batch(vec![("id", numbers(ids)), ("s", record)])
+}
+
+/// Rows with the column `score`.
+fn with_score(ids: &[i64]) -> RecordBatch {
+    batch(vec![("id", numbers(ids)), ("score", numbers(ids))])
+}
+
+fn replace_as(writer: &'static str, inputs: &'static str) -> Load {
+    Load {
+        writer,
+        mode: by_id(None, None),
+        ..append(inputs)
+    }
+}
+
+#[test]
+fn a_merge_does_not_null_the_nested_field_of_another_sink() {
+    let table = Table::at("t");
+    let merge = |writer, inputs| Load {
+        key_is_unique: true,
+        ..replace_as(writer, inputs)
+    };
+    table.load(&merge("narrow", "a"), &with_struct(&[1, 2], &["x"]));
+    table.load(&merge("wide", "b"), &with_struct(&[2], &["x", "y"]));
+
+    table.assert_fails(&merge("narrow", "c"), &with_struct(&[2], &["x"]), "E0822");
+
+    // Each sink can update a row in which it loses no value of the other.
+    let updated = table.load(&merge("narrow", "d"), &with_struct(&[1], &["x"]));
+    assert_eq!(updated, changes(0, 1, 0));
+    let updated = table.load(&merge("wide", "e"), &with_struct(&[2], &["x"]));
+    assert_eq!(updated, changes(0, 1, 0));
+}
+
+#[test]
+fn a_replace_nulls_only_the_columns_that_its_own_sink_has_written() {
+    let table = Table::at("t");
+    table.load(&replace_as("narrow", "a"), &ids(&[1]));
+    table.load(&replace_as("wide", "b"), &with_score(&[2, 3, 4]));
+    table.load(&replace_as("also wide", "c"), &with_score(&[5]));
+
+    table.assert_fails(&replace_as("narrow", "d"), &ids(&[2]), "E0822");
+    table.load(&replace_as("narrow", "e"), &ids(&[1]));
+    table.load(&replace_as("wide", "f"), &ids(&[3]));
+    table.load(&replace_as("also wide", "g"), &ids(&[5]));
+
+    assert_eq!(table.rows(), ["1,", "2,2", "3,", "4,4", "5,"]);
+}
+
+#[test]
+fn a_renamed_sink_still_owns_its_columns() {
+    let table = Table::at("t");
+    table.load(&replace_as("old", "a"), &with_score(&[1, 2, 3]));
+
+    let adoption = Load {
+        former_writer: Some("old"),
+        resolution: Resolution::Adopt,
+        ..replace_as("new", "b")
+    };
+    table.load(&adoption, &ids(&[1]));
+    table.load(&replace_as("new", "c"), &ids(&[2]));
+
+    assert_eq!(table.rows(), ["1,", "2,", "3,3"]);
+}
+
+#[test]
+fn a_day_is_reloaded_without_a_column_that_its_sink_has_removed() {
+    let table = Table::at("t");
+    table.load(&day(1, "a"), &with_score(&[1]));
+    table.load(&day(2, "a"), &with_score(&[2]));
+
+    assert_eq!(table.load(&day(1, "b"), &ids(&[3])), changes(1, 0, 1));
+}
+
+#[test]
+fn a_managed_table_without_a_record_of_owners_protects_all_columns() {
+    let table = Table::at("t");
+    table.load(&day(1, "a"), &with_score(&[1]));
+    let mut metadata = table.action(0, "metaData");
+    metadata["configuration"] = json!({"runi.managed": "true"});
+    let action = json!({"metaData": metadata});
+    table.foreign("UNSET TBLPROPERTIES", json!({}), vec![action]);
+
+    table.assert_fails(&day(1, "b"), &ids(&[3]), "E0822");
+
+    table.load(&day(2, "a"), &with_score(&[2]));
+    assert_eq!(table.load(&day(1, "b"), &ids(&[3])), changes(1, 0, 1));
+}
+
+#[test]
+fn overwrites_of_different_writers_replace_each_others_columns() {
+    let table = Table::at("t");
+    let overwrite = |writer, inputs| Load {
+        writer,
+        mode: WriteMode::OVERWRITE,
+        ..append(inputs)
+    };
+
+    for (wide, narrow) in [("a", "b"), ("c", "d")] {
+        table.load(&overwrite("wide", wide), &with_score(&[1]));
+        assert_eq!(table.rows(), ["1,1"]);
+
+        table.load(&overwrite("narrow", narrow), &ids(&[2]));
+        assert_eq!(table.rows(), ["2"]);
+    }
+}
+
+#[test]
+fn an_overwrite_drops_the_column_of_another_sink_only_in_a_full_refresh() {
+    let table = Table::at("t");
+    let overwrite = |inputs| Load {
+        mode: WriteMode::OVERWRITE,
+        ..append(inputs)
+    };
+    table.load(&overwrite("a"), &with_score(&[1]));
+    table.load(&overwrite("b"), &ids(&[2]));
+    table.load(&replace_as("wide", "c"), &with_score(&[3]));
+
+    table.assert_fails(&overwrite("d"), &ids(&[4]), "E0841");
+
+    let refresh = Load {
+        resolution: Resolution::FullRefresh,
+        ..overwrite("d")
+    };
+    table.load(&refresh, &ids(&[4]));
+    assert_eq!(table.rows(), ["4"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use runi_connectors::object::{ObjectStores, StoreSettings};
 use runi_connectors::{file_connectors, file_connectors_with};
-use runi_io::connector::Connectors;
+use runi_io::connector::{Connectors, StateTarget};
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::ir::{DataLocation, StorageFormat};
 use std::io::{BufRead, BufReader, Write};
@@ -71,15 +71,15 @@ fn s3_response(target: &str) -> String {
     response + "</ListBucketResult>"
 }
 
-#[test]
-fn in_an_object_store() {
+/// Connectors for a store that answers each request target with `respond`.
+fn connectors_for(respond: impl Fn(&str) -> String + Send + 'static) -> Connectors {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let response = s3_response(head[0].split(' ').nth(1).unwrap());
+            let response = respond(head[0].split(' ').nth(1).unwrap());
             stream.write_all(response.as_bytes()).unwrap();
         }
     });
@@ -95,6 +95,26 @@ fn in_an_object_store() {
         ..StoreSettings::default()
     });
 
-    let connectors = file_connectors_with(&stores);
+    file_connectors_with(&stores)
+}
+
+#[test]
+fn in_an_object_store() {
+    let connectors = connectors_for(s3_response);
     assert_only_delta_is_rejected(&connectors, tempdir().unwrap().path(), "s3://bucket/");
+}
+
+#[test]
+fn a_store_that_refuses_listings_shows_no_log() {
+    let location = DataLocation::new("s3://bucket/t/_delta_log", StorageFormat::parquet());
+    let target = StateTarget {
+        root: Path::new("."),
+        location: &location,
+    };
+
+    for status in ["403 Forbidden", "404 Not Found", "405 Method Not Allowed"] {
+        let connectors = connectors_for(move |_| format!("HTTP/1.0 {status}\r\n\r\n"));
+        let store = connectors.get(&location).unwrap().state().unwrap();
+        assert!(!store.has_objects_below(&target).unwrap(), "{status}");
+    }
 }

@@ -38,8 +38,9 @@ use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;
 use runi_io::source::ReadFiles;
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
+use runi_model::sql::{ColumnRef, Influence};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one or more runs have read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -101,6 +102,32 @@ impl SinkKinds {
             upserts: !accumulates && modes().any(|mode| *mode != WriteMode::Append),
         }
     }
+}
+
+/// See [`ReadBefore::ordering_fields`](runi_io::source::ReadBefore::ordering_fields).
+pub(super) fn ordering_fields(pipeline: &Pipeline) -> BTreeSet<ColumnRef> {
+    let origins = |sink: &SinkNode| {
+        let order = sink.mode.order()?;
+
+        // Only a sink with its own `order=` can ask to keep the highest value. An inferred order
+        // must never make it differ from a full run.
+        let binding = sink.contract.as_ref();
+        let key = binding.and_then(|binding| binding.contract.primary_key());
+        if sink.allow_late && key.is_some_and(|key| key.order.is_some()) {
+            return None;
+        }
+
+        let lineage = pipeline.lineage.iter().find(|it| it.sink == sink.name)?;
+        let column = lineage.columns.iter().find(|it| it.column == *order)?;
+        Some(column.from.clone())
+    };
+
+    // A computed value may increase when its input decreases.
+    let origins = pipeline.sinks.iter().filter_map(origins).flatten();
+    origins
+        .filter(|(_, influence)| *influence == Influence::Identity)
+        .map(|(origin, _)| origin)
+        .collect()
 }
 
 /// Which known rows of a source a run delivers again, because it cannot tell which rows are new.

@@ -473,6 +473,7 @@ fn a_data_file_is_read_only_if_its_table_has_no_labels() {
             assert_eq!(people.export().unwrap(), ["ann@example.com"]);
         } else {
             people.assert_export_refused("part of the Delta table `out/people`");
+            people.assert_export_refused("move a file that does not belong to the table");
         }
     }
 }

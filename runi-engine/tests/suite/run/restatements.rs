@@ -163,6 +163,49 @@ fn an_edit_only_empties_a_purged_day_if_it_is_forced() {
     assert_eq!(rows(&fixture, &["id"]), ["2"]);
 }
 
+/// Loads a day with two rows, of which the source then purges one.
+fn partly_purged_day() -> Fixture {
+    let contract = format!("{DATED}  seen date @required\n");
+    let step = "@interval(day)\n  @step(name=OfDay)\n    @do keep where valid_from = $start";
+    let fixture = fixture(&contract, &[SNAPSHOT, step, APPEND]);
+    let recent = "id,city,valid_from,seen\n2,Rome,2026-01-01,2026-01-01\n";
+    let all = format!("{recent}1,Bern,2026-01-01,2026-01-01\n");
+
+    fixture.write("in/a.csv", all);
+    let request = fixture.request().backfill("2026-01-01", "2026-01-01");
+    request.run().succeeds();
+
+    fixture.write("in/a.csv", recent);
+    fixture
+}
+
+#[test]
+fn another_time_column_only_shrinks_a_day_if_it_is_forced() {
+    let fixture = partly_purged_day();
+    let day = || fixture.request().backfill("2026-01-01", "2026-01-01");
+    fixture.replace(FEATURE, "valid_from = $start", "seen = $start");
+
+    let parts = ["E0842", "time column changed", "`--adopt`", "`--force`"];
+    day().run().fails().errors_contain(&parts);
+    assert_eq!(rows(&fixture, &["id"]), ["1", "2"]);
+
+    day().adopt().run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["1", "2"]);
+
+    day().force().run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["2"]);
+}
+
+#[test]
+fn another_filter_on_the_same_time_column_may_shrink_a_day() {
+    let fixture = partly_purged_day();
+    fixture.replace(FEATURE, "= $start", "= $start and id > 1");
+
+    let request = fixture.request().backfill("2026-01-01", "2026-01-01");
+    request.run().succeeds();
+    assert_eq!(rows(&fixture, &["id"]), ["2"]);
+}
+
 #[test]
 fn a_corrected_input_empties_its_day_even_after_an_edit() {
     let fixture = fixture(UNDATED, &[DAYS, APPEND]);

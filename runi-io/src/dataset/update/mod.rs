@@ -132,6 +132,8 @@ impl Precondition {
 pub struct StateUpdate {
     commit: Uuid,
     spec: DatasetSpec,
+    #[serde(default)]
+    writer_seed: Fingerprint,
     baseline: Baseline,
     change: LoadChange,
     written: WrittenRows,
@@ -171,6 +173,7 @@ impl StateUpdate {
         Self {
             commit: Uuid::now_v7(),
             spec: spec.clone(),
+            writer_seed: baseline.seed(state, spec),
             baseline,
             planned_for: state.map(|state| StateRevision {
                 id: state.id,
@@ -192,6 +195,12 @@ impl StateUpdate {
     #[must_use]
     pub fn spec(&self) -> &DatasetSpec {
         &self.spec
+    }
+
+    /// The [seed](super::WriterState::seed) of the writer, which identifies it across renames.
+    #[must_use]
+    pub fn writer_seed(&self) -> Fingerprint {
+        self.writer_seed
     }
 
     /// Whether `current` already includes this update. Recovery asks this first.
@@ -638,7 +647,8 @@ impl StateUpdate {
 
     /// Rejects a reload that deletes all rows of an interval without a sign that its input was
     /// corrected. The source may have purged them, unless the run has read the same input as before.
-    /// Other sources may never have had them, so with those, the interval must not even shrink.
+    /// Other sources may never have had them, so with those, the interval must not even shrink. The
+    /// same applies to another key or time column, which reloads intervals of any age.
     fn check_emptied_interval(
         &self,
         current: Option<&DatasetState>,
@@ -667,11 +677,14 @@ impl StateUpdate {
         }
 
         let (stored, loaded) = (previous.rows, record.rows);
+        let has_other_basis = previous.has_other_basis(record.basis());
         if has_same_sources == Some(false) && loaded < stored {
             Err(StateConflict::SourcesReplaced { stored, loaded })
+        } else if has_other_basis && (1..stored).contains(&loaded) {
+            Err(StateConflict::BasisChanged { stored, loaded })
         } else if loaded > 0 {
             Ok(())
-        } else if previous.code != spec.code || previous.has_other_basis(record.basis()) {
+        } else if previous.code != spec.code || has_other_basis {
             Err(StateConflict::WouldEmptyInterval { rows })
         } else if versions.is_some() && !spec.deletes.allows_empty {
             Err(StateConflict::IntervalPurged { rows })

@@ -95,7 +95,10 @@ impl StateUpdate {
             None if load.keeps_last_batch() && writer.last.is_some() => {
                 self.confirm_load(writer, load);
             }
-            None => writer.last = Some((spec.load, load.record)),
+            None => {
+                writer.last = Some((spec.load, load.record));
+                writer.is_last_assumed = false;
+            }
         }
 
         writer.zone = spec.zone;

@@ -49,6 +49,10 @@ impl Model {
                 !command.is_forced
                     && self.was_used(|old| (old.code, old.mask_key) != (now.code, now.mask_key))
             }
+            "E0842" if message.contains("before a key or its time column changed") => {
+                let masking = |it: Settings| (it.code.mask, it.mask_key);
+                !command.is_forced && self.was_used(|old| masking(old) != masking(now))
+            }
             "E0842" if message.contains("allow_empty") => {
                 let is_doubtful = !self.workload.may_retract_all()
                     || was_disturbed
