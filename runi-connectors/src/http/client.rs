@@ -17,7 +17,8 @@ use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use ureq::{Body, Timeout};
 use url::{Origin, Url};
 
-const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(7);
+pub(super) const RETRY: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(7);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
 /// The Unix times from 2001 to 2286. Some APIs send milliseconds or a duration instead.
 const EPOCH_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
@@ -43,6 +44,8 @@ pub(super) enum RequestError {
     Redirect,
     #[error("{0}; {RETRY_HINT}")]
     Transport(String),
+    #[error("each response is incomplete; {RETRY_HINT}")]
+    Incomplete,
     /// The request did not reach the server.
     #[error("{0}; {RETRY_HINT}")]
     Refused(String),
@@ -292,7 +295,7 @@ impl<'a> ApiClient<'a> {
         }
     }
 
-    fn sleep(&self, duration: Duration) -> Result<(), RequestError> {
+    pub(super) fn sleep(&self, duration: Duration) -> Result<(), RequestError> {
         let end = Instant::now() + duration;
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             self.check_interrupt()?;

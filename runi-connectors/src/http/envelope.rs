@@ -154,6 +154,18 @@ impl<'a> Envelope<'a> {
         }
     }
 
+    /// Whether the path to the records ends at a missing key, at null or at `{}`.
+    pub(super) fn lacks_records(&self) -> bool {
+        let mut depths = (0..=self.root.len()).rev();
+        let deepest = depths.find_map(|depth| Some((depth, self.get(self.root.get(..depth)?)?)));
+
+        match deepest {
+            Some((_, Value::Null)) => true,
+            Some((depth, Value::Object(entries))) => depth < self.root.len() || entries.is_empty(),
+            _ => false,
+        }
+    }
+
     /// The top-level keys.
     pub(super) fn keys(&self) -> impl Iterator<Item = &'a String> + use<'a> {
         self.document

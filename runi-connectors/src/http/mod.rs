@@ -4,6 +4,7 @@
 mod announcements;
 mod client;
 mod envelope;
+mod fetch;
 mod pagination;
 mod replay;
 mod spool;
@@ -11,6 +12,7 @@ mod spool;
 use crate::SecretResolver;
 use crate::common::connections::InUse;
 use client::{ApiClient, RequestError};
+use fetch::fetch_page;
 use pagination::{Disruption, PageError, Paginator, Step};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, drain};
@@ -155,8 +157,8 @@ impl HttpConnector {
 
         while let Some(url) = next {
             let start = spool.size();
-            let response = match client.get(&url, &mut spool, || paginator.note_lost_response()) {
-                Ok(response) => response,
+            let page = match fetch_page(client, &url, &mut spool, &mut paginator, is_json) {
+                Ok(page) => page,
                 Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
                     return Err(lost_page.map_or_else(|| no_input(spec), lost_error));
@@ -169,8 +171,7 @@ impl HttpConnector {
             };
             let range = start..spool.size();
 
-            let body = read_body(&spool, &range).map_err(io_error)?;
-            let step = paginator.advance(&response, body.as_deref(), is_json);
+            let step = paginator.advance(&page.response, page.body.as_deref(), is_json);
             next = match step.map_err(page_error)? {
                 Step::Next(url) => Some(url),
                 Step::End => None,

@@ -15,7 +15,7 @@ use runi_io::RETRY_HINT;
 use runi_model::contract::Contract;
 use runi_model::ir::{HttpRequest, PageHint, Pagination};
 use serde_json::Value;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use ureq::http::{HeaderMap, StatusCode};
 use url::Url;
 
@@ -52,8 +52,9 @@ pub(super) enum PageError {
     )]
     Endless(u64),
     #[error(
-        "has no JSON document as page {0} that is plain UTF-8 and at most 64 MiB, so its next page \
-         is unknown; if there is only one page, write `next=none`"
+        "has no JSON document as page {0} that is complete, plain UTF-8 and at most 64 MiB, so \
+         its next page is unknown; {advice}",
+        advice = not_json_advice(*.0)
     )]
     NotJson(u64),
     #[error("has no array of records in page {0}; name it with `root=`")]
@@ -74,6 +75,23 @@ pub(super) enum PageError {
         "has no string or 64-bit integer at `{0}`; let `next=` lead to the URL or the cursor itself"
     )]
     NotAToken(String),
+}
+
+fn not_json_advice(page: u64) -> &'static str {
+    match page {
+        1 => "if there is only one page, write `next=none`",
+        _ => "run again, or check the pagination arguments",
+    }
+}
+
+/// Why a response is not a well-formed page. Equal defects confirm each other.
+#[derive(PartialEq, Eq)]
+pub(super) enum Defect {
+    EmptyBody,
+    /// The body, which has this hash, ends inside of a JSON value.
+    Truncated(blake3::Hash),
+    /// Only the top-level keys are compared, because values such as a request ID always differ.
+    MissingRecords(BTreeSet<String>),
 }
 
 /// Why the pages so far may have a gap or an overlap, which a new download can avoid.
@@ -186,12 +204,43 @@ impl<'a> Paginator<'a> {
     /// Notes that the server may have processed the latest request more than once. This is
     /// harmless if the request states its position.
     pub(super) fn note_lost_response(&mut self) {
-        if matches!(
-            self.request.pagination,
-            Pagination::LinkHeader | Pagination::NextUrl(_) | Pagination::Cursor { .. }
-        ) {
+        if self.follows_links_or_cursors() {
             self.replay_log.add_lost_response(self.pages + 1);
         }
+    }
+
+    fn follows_links_or_cursors(&self) -> bool {
+        matches!(
+            self.request.pagination,
+            Pagination::LinkHeader | Pagination::NextUrl(_) | Pagination::Cursor { .. }
+        )
+    }
+
+    /// Examines a response to the latest request. `body` is `None` if it is too large to be parsed.
+    pub(super) fn find_defect(
+        &self,
+        response: &ApiResponse,
+        body: Option<&[u8]>,
+        is_json: bool,
+    ) -> Option<Defect> {
+        let body = trimmed(body?);
+        if body.is_empty() {
+            return Some(Defect::EmptyBody);
+        }
+
+        let Some(document) = parse(Some(body), is_json) else {
+            return (is_json && is_truncated(body)).then(|| Defect::Truncated(blake3::hash(body)));
+        };
+        let envelope = Envelope::new(&document, self.root);
+        if !envelope.lacks_records() {
+            return None;
+        }
+
+        // A page with a link or a cursor has only omitted an empty array, and a second request
+        // would advance a scroll.
+        let next = self.next_url(&self.current, response, Some(&envelope), false);
+        let leads_on = self.follows_links_or_cursors() && matches!(next, Ok(Some(_)));
+        (!leads_on).then(|| Defect::MissingRecords(envelope.keys().cloned().collect()))
     }
 
     /// Whether `response`, from a second request for the address of `page`, is that page again.
@@ -227,8 +276,7 @@ impl<'a> Paginator<'a> {
     pub(super) fn ends_with(&mut self, status: StatusCode) -> bool {
         self.pages += 1;
 
-        // Other statuses, such as 401 or 503, say nothing about the page.
-        if self.is_complete() && matches!(status.as_u16(), 400 | 404 | 410 | 416 | 422) {
+        if self.is_complete() && is_page_rejected(status) {
             self.announced_by = None;
             return true;
         }
@@ -524,6 +572,18 @@ impl<'a> Paginator<'a> {
             None => Ok(()),
         }
     }
+}
+
+/// Other statuses, such as 401 or 503, say nothing about the page.
+pub(super) fn is_page_rejected(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 404 | 410 | 416 | 422)
+}
+
+/// Whether a JSON document, or the last of several, ends early.
+fn is_truncated(body: &[u8]) -> bool {
+    let mut documents = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
+    let error = documents.find_map(Result::err);
+    error.is_some_and(|error| error.is_eof())
 }
 
 /// The body without a byte order mark and surrounding whitespace.

@@ -45,7 +45,8 @@ class Handler(BaseHTTPRequestHandler):
 
         self.send_response(status)
         for name, value in ({"Content-Length": len(body)} | headers).items():
-            self.send_header(name, str(value))
+            if value is not None:
+                self.send_header(name, str(value))
         self.end_headers()
         self.wfile.write(body)
 
@@ -832,6 +833,70 @@ def test_a_long_download_from_a_flaky_server_does_not_restart(api, client, volat
 
     assert [{"id": it["id"]} for it in client.records()] == records
     assert count_downloads(api) == 1
+
+
+NO_LENGTH = {"Content-Length": None}
+DEFECTS = {
+    "empty object": {},
+    "null records": {"data": None},
+    "empty body": (200, NO_LENGTH, ""),
+    "truncated": (200, NO_LENGTH, '{"data":[{"id":4},'),
+}
+
+
+@pytest.mark.parametrize("defect", DEFECTS)
+@pytest.mark.parametrize("failing", [1, 2])
+@pytest.mark.parametrize("respond", [by_link, by_cursor, by_number])
+def test_a_defective_response_is_retried(api, client, respond, failing, defect):
+    is_record = respond is by_link and defect == "null records"
+    failure = "null" if is_record else DEFECTS[defect]
+    api.respond = lambda it: failure if len(api.requests) == failing else respond(it)
+    client.define(f"{api.url}?page=0", PAGINATIONS[respond])
+
+    assert client.records() == RECORDS
+
+
+def test_a_defect_is_not_confirmed_by_another(api, client):
+    failures = dict(enumerate(DEFECTS.values(), 2))
+    api.respond = lambda query: failures.get(len(api.requests), by_cursor(query))
+    client.define(api.url, f"{PAGINATIONS[by_cursor]}, more=has_more")
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("defect", DEFECTS)
+def test_a_defective_response_skips_no_page_of_a_scroll(api, client, defect):
+    scroll(api, DEFECTS[defect], lambda request, _: request == 2)
+    client.define(api.url, SCROLL)
+
+    assert client.records() == RECORDS
+    assert count_downloads(api) == 2
+
+
+@pytest.mark.parametrize(
+    "ends",
+    [
+        [{}, {}],
+        [{"data": None, "request": 1}, {"data": None, "request": 2}],
+        [{}, NOT_FOUND],
+        [{"data": []}],
+    ],
+    ids=["omitted", "null", "closed cursor", "empty array"],
+)
+def test_the_last_page_may_omit_its_records(api, client, ends):
+    first = {"data": RECORDS, "next": 2, "has_more": True, "request": 0}
+    responses = [first, {"next": 3}, *ends]
+    api.respond = lambda query: responses[len(api.requests) - 1]
+    client.define(api.url, f", root=data{CURSOR}, more=has_more")
+
+    assert client.records() == RECORDS
+    assert len(api.requests) == len(responses)
+
+
+def test_a_page_that_stays_truncated_fails(api, client):
+    serve(api, client, CURSOR, [{"data": RECORDS, "next": 2}, DEFECTS["truncated"]])
+
+    client.fails("E2106", "no JSON document", "run again")
 
 
 def changing(api, changes):

@@ -1,0 +1,74 @@
+//! Requests a page until its response can be trusted.
+//!
+//! An empty body, `{}` or `"data": null` is how some APIs end, but also what a failing server or a
+//! dropped connection leaves. So a response with a defect only counts if a second request has the
+//! same defect. Otherwise it was lost, like one that never arrived.
+
+use super::client::{ApiClient, ApiResponse, RETRY, RequestError};
+use super::pagination::{Defect, Paginator, is_page_rejected};
+use super::read_body;
+use super::spool::ResponseSpool;
+use url::Url;
+
+pub(super) struct FetchedPage {
+    pub(super) response: ApiResponse,
+    /// `None` if it is too large to be parsed.
+    pub(super) body: Option<Vec<u8>>,
+    defect: Option<Defect>,
+}
+
+/// Appends the body of the response that counts to `spool`.
+pub(super) fn fetch_page(
+    client: &ApiClient<'_>,
+    url: &Url,
+    spool: &mut ResponseSpool,
+    paginator: &mut Paginator<'_>,
+    is_json: bool,
+) -> Result<FetchedPage, RequestError> {
+    let start = spool.size();
+    let mut backoff = RETRY.backoff();
+    let mut page = fetch_once(client, url, spool, paginator, is_json)?;
+
+    while page.defect.is_some() {
+        let delay = backoff.next().ok_or(RequestError::Incomplete)?;
+        tracing::info!("the response may be incomplete, retrying in {delay:?}");
+        client.sleep(delay)?;
+        spool.truncate(start);
+
+        match fetch_once(client, url, spool, paginator, is_json) {
+            Ok(retry) if retry.defect != page.defect => {
+                paginator.note_lost_response();
+                page = retry;
+                continue;
+            }
+            Ok(_) => {}
+            // A server may close a cursor with its last response.
+            Err(RequestError::Status(status)) if is_page_rejected(status) => {}
+            Err(error) => return Err(error),
+        }
+
+        spool.truncate(start);
+        spool.append(page.body.as_deref().unwrap_or_default())?;
+        break;
+    }
+    Ok(page)
+}
+
+fn fetch_once(
+    client: &ApiClient<'_>,
+    url: &Url,
+    spool: &mut ResponseSpool,
+    paginator: &mut Paginator<'_>,
+    is_json: bool,
+) -> Result<FetchedPage, RequestError> {
+    let start = spool.size();
+    let response = client.get(url, spool, || paginator.note_lost_response())?;
+    let body = read_body(spool, &(start..spool.size()))?;
+
+    let defect = paginator.find_defect(&response, body.as_deref(), is_json);
+    Ok(FetchedPage {
+        response,
+        body,
+        defect,
+    })
+}
