@@ -58,7 +58,20 @@ impl BackgroundRuntime {
 
 impl Drop for BackgroundRuntime {
     fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
+        let Some(runtime) = self.runtime.take() else {
+            return;
+        };
+
+        // `shutdown_background` detaches the workers while they exit, which can crash in glibc:
+        // https://sourceware.org/bugzilla/show_bug.cgi?id=19951. So another thread joins them. It
+        // only gets the runtime after it has been detached itself.
+        let (sender, receiver) = std::sync::mpsc::channel::<Runtime>();
+        let joiner = std::thread::Builder::new().name("shutdown".to_owned());
+        let has_joiner = joiner.spawn(move || drop(receiver.recv())).is_ok();
+
+        if has_joiner {
+            let _ = sender.send(runtime);
+        } else {
             runtime.shutdown_background();
         }
     }
