@@ -409,7 +409,7 @@ impl ResumePoint {
                         && earlier.has_rows_outside(current)
                 });
                 if has_other_rows || checkpoint.id == NO_CHECKPOINT {
-                    return Err(skipped_deletes_error(pipeline, &node.name, sink));
+                    return Err(skipped_deletes_error(pipeline, &node.name, sink, datasets));
                 }
             }
         }
@@ -690,12 +690,24 @@ pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
     })
 }
 
-fn skipped_deletes_error(pipeline: &Pipeline, source: &str, sink: &SinkNode) -> EngineError {
+fn skipped_deletes_error(
+    pipeline: &Pipeline,
+    source: &str,
+    sink: &SinkNode,
+    datasets: &Datasets,
+) -> EngineError {
     let slug = &pipeline.slug;
+    // The failed run has not committed its adoption.
+    let flags = if datasets.adopts(sink) {
+        "--accept-gaps --adopt"
+    } else {
+        "--accept-gaps"
+    };
+
     let why = format!(
         "source `{source}` has to be read from the start, which skips its deletes, so the table \
          would keep existing rows that the source no longer has; nothing was changed. To keep \
-         them, run `runi run {slug} --accept-gaps` once. To delete all rows of the table and \
+         them, run `runi run {slug} {flags}` once. To delete all rows of the table and \
          reload it, preview that with `runi run {slug} --full-refresh`"
     );
     checkpoint_error(&sink.name, &why)

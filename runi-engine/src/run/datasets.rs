@@ -137,6 +137,7 @@ pub(crate) fn dataset_spec_with_code(
         writer: writer_id(&options.project, pipeline),
         former_writer: None,
         allows_new_writer: sink.allow_new_writer,
+        accepts_gaps: options.stream.accepts_gaps,
         scenarios: options.scenarios.clone(),
         code: code.with_variables,
         definition: code.definition,
@@ -519,6 +520,12 @@ impl Datasets {
             dataset.has_rows && dataset.spec.resolution != Resolution::FullRefresh
         });
         keeps_rows && sink.route != RowRoute::Invalid && has_key(sink)
+    }
+
+    /// Whether the run adopts the stored rows of a sink.
+    pub(super) fn adopts(&self, sink: &SinkNode) -> bool {
+        let dataset = self.by_sink.get(&sink.name);
+        dataset.is_some_and(|dataset| dataset.spec.resolution == Resolution::Adopt)
     }
 
     /// The checkpoints that the tables have before a full refresh. Empty for any other run.

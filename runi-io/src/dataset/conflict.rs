@@ -71,6 +71,9 @@ pub enum StateConflict {
     #[error("it has rows but no state, so it may already have those of this scenario")]
     UnknownRows,
 
+    #[error("it has rows that are older than its state, and may include those of this scenario")]
+    NotAdopted,
+
     #[error(
         "it was restored, renamed or replaced, has lost its last load, or was rewritten by another \
          tool and has no log that shows how, so its state may no longer describe its rows"
@@ -150,8 +153,14 @@ pub enum StateConflict {
     FutureRetraction,
 
     #[error(
-        "its deletes were recorded for another key, ordering column or mask key, so a late row \
-         could undo one"
+        "it would ignore a row of a change data feed, because an earlier run has removed that key \
+         with a higher ordering value"
+    )]
+    ReinsertIgnored,
+
+    #[error(
+        "its deletes were recorded for another key, ordering column or mask key, by another \
+         scenario or before an edit, so a late row could undo one"
     )]
     TombstonesUnusable,
 
@@ -286,6 +295,7 @@ impl StateConflict {
             | Self::FilesMissing
             | Self::ErasureUndone
             | Self::UnknownRows
+            | Self::NotAdopted
             | Self::BatchingChanged
             | Self::BatchUnknown { .. }
             | Self::ZoneChanged
@@ -301,9 +311,10 @@ impl StateConflict {
             | Self::MissingCheckpoint
             | Self::LoadNotFound
             | Self::IntervalsChanged => STATE_DIVERGED.id,
-            Self::TombstonesExpired | Self::FutureRetraction | Self::TombstonesUnusable => {
-                CHANGE_TOO_LATE.id
-            }
+            Self::TombstonesExpired
+            | Self::FutureRetraction
+            | Self::ReinsertIgnored
+            | Self::TombstonesUnusable => CHANGE_TOO_LATE.id,
             Self::WouldEmpty { .. }
             | Self::AllQuarantined
             | Self::IntervalsOverlap
@@ -323,7 +334,14 @@ impl StateConflict {
     fn next_step(&self, spec: &DatasetSpec) -> String {
         let scenario = &spec.scenario;
         let refresh = format!("reload it with `runi run {scenario} --full-refresh`");
-        let adopt = format!("`runi run {scenario} --adopt`");
+
+        // Without the flag that has resolved an earlier error, that error would come back.
+        let run = if spec.accepts_gaps {
+            format!("runi run {scenario} --accept-gaps")
+        } else {
+            format!("runi run {scenario}")
+        };
+        let adopt = format!("`{run} --adopt`");
 
         match self {
             Self::Several(conflicts) => Self::common_next_step(conflicts, spec, &refresh),
@@ -350,8 +368,8 @@ impl StateConflict {
             Self::BatchUnknown {
                 has_same_count: false,
             } => format!(
-                "if the original inputs are a new batch, load it with `runi run {scenario} --adopt \
-                 --force`; otherwise, wait for the next batch, or {refresh}"
+                "if the original inputs are a new batch, load it with `{run} --adopt --force`; \
+                 otherwise, wait for the next batch, or {refresh}"
             ),
             Self::BatchUnknown { .. } => format!(
                 "if the original inputs have the same rows as at the last load, keep the stored \
@@ -393,11 +411,16 @@ impl StateConflict {
             Self::UnknownRows => format!(
                 "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
             ),
+            Self::NotAdopted => format!(
+                "if this scenario has never loaded it, keep the rows with {adopt}, which may \
+                 duplicate some in any other case; to delete all of its rows, including those of \
+                 other scenarios and tools, {refresh}"
+            ),
             Self::Diverged if spec.mode == WriteMode::Append && spec.interval.is_none() => format!(
                 "if it still has its last load, as after a compaction, continue with {adopt}, \
                  which skips the input that its state records as loaded; if a restore has removed \
-                 that load and no source has `since=`, append the input with `runi run {scenario} \
-                 --adopt --force`, which may duplicate the last batch in any other case; neither \
+                 that load and no source has `since=`, append the input with `{run} --adopt \
+                 --force`, which may duplicate the last batch in any other case; neither \
                  brings back other lost rows; to delete all of its rows, including those of other \
                  tools, {refresh}"
             ),
@@ -423,9 +446,13 @@ impl StateConflict {
                     "if that date was a mistake, apply the rows with {adopt}; otherwise, {refresh}"
                 )
             }
-            Self::TombstonesUnusable => {
-                format!("undo the change, {refresh}, or forget the deletes with {adopt}")
+            Self::ReinsertIgnored => {
+                format!("remove `duplicates=` and `order=` from the sink's `@key`, and {refresh}")
             }
+            Self::TombstonesUnusable => format!(
+                "give all scenarios that write to it the same key and `order=`, or undo the edit; \
+                 otherwise, {refresh}, or forget the deletes of all scenarios with {adopt}"
+            ),
             Self::OtherOwner { .. } => format!(
                 "give the sink another location; if that was the earlier name of this workspace, \
                  take it over with {adopt}"

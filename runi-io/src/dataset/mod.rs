@@ -125,6 +125,10 @@ pub struct DatasetState {
     write_order: WriteOrder,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
+    /// Set if the state was created for existing rows, which any writer may have loaded. Has the IDs
+    /// of the writers that have accepted these rows, even if a restore has since undone their loads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    adopters: Option<BTreeSet<String>>,
     /// Whether the connector could not add [`LOAD_COLUMN`], and so cannot find the rows of a load.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_load_column: bool,

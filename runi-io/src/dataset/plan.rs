@@ -278,7 +278,9 @@ fn written_rows(sink: &str, batch: &BatchIdentity) -> Result<WrittenRows, StateC
         let checkpoint = batch.checkpoint.as_ref();
         let has_all_changes = checkpoint.is_some_and(|checkpoint| checkpoint.has_all_changes);
         let is_resolved = match conflict {
-            StateConflict::VersionsRewritten { .. } | StateConflict::ChangesWithdrawn => false,
+            StateConflict::VersionsRewritten { .. }
+            | StateConflict::ChangesWithdrawn
+            | StateConflict::ReinsertIgnored => false,
             // Replaying a record is how a user says that its date was wrong.
             StateConflict::FutureRetraction => has_all_changes || batch.is_ad_hoc,
             _ => has_all_changes,

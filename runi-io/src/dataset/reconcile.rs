@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | The state is lost. | `StateLost`, unless all rows are replaced | starts a new state |
 //! | Another tool has written all rows. | `UnknownRows`, if they could be duplicated | the same |
+//! | Another writer has started the state for such rows. | `NotAdopted`, if they could be duplicated | adds the writer |
 //! | The target is empty. | forgets all loads | the same |
 //! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint and the last batch |
 //! | A key, its types or a mask differs. | the conflicts of the layout | accepts all but a narrower key |
@@ -168,10 +169,9 @@ impl StoredDataset {
     /// The differences that only the user can resolve, whatever [`DatasetSpec::resolution`] is.
     fn conflicts(&self, spec: &DatasetSpec, baseline: &Baseline) -> Vec<StateConflict> {
         let Some(state) = &self.state else {
-            let could_duplicate = spec.mode == WriteMode::Append || spec.needs_checkpoint;
             return if self.integrity == RowIntegrity::Diverged && spec.keeps_rows() {
                 vec![StateConflict::StateLost]
-            } else if self.has_only_unknown_rows() && could_duplicate && !spec.is_anonymous() {
+            } else if self.has_only_unknown_rows() && spec.could_duplicate_unknown_rows() {
                 vec![StateConflict::UnknownRows]
             } else {
                 Vec::new()
@@ -197,6 +197,11 @@ impl StoredDataset {
         } else if !baseline.discards_loads(spec) && writer.is_some_and(|it| changes_zone(it, spec))
         {
             conflicts.push(StateConflict::ZoneChanged);
+        }
+
+        let keeps_rows = self.has_rows && !baseline.discards_loads(spec);
+        if keeps_rows && writer.is_none() && needs_own_adoption(state, spec) {
+            conflicts.push(StateConflict::NotAdopted);
         }
 
         conflicts.extend(self.restore_conflicts(spec));
@@ -302,6 +307,17 @@ impl StoredDataset {
             scenario: other.scenario.clone(),
         })
     }
+}
+
+/// Whether the rows from before the state may be those of a writer that it does not know. That
+/// another writer has accepted them says nothing about this one.
+fn needs_own_adoption(state: &DatasetState, spec: &DatasetSpec) -> bool {
+    let adopters = state.adopters.as_ref();
+
+    adopters.is_some_and(|adopters| !adopters.contains(&spec.writer))
+        && spec.could_duplicate_unknown_rows()
+        && !spec.is_quarantine
+        && !spec.allows_new_writer
 }
 
 /// Whether a sink overwrites rows that another workspace has committed. If they come from the same

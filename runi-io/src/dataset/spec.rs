@@ -80,6 +80,9 @@ pub struct DatasetSpec {
     pub load: LoadId,
     pub deletes: DeletePolicy,
     pub resolution: Resolution,
+    /// Whether the run has `--accept-gaps`, which a suggested command must then keep.
+    #[serde(skip)]
+    pub accepts_gaps: bool,
     /// Set if the rows are not a load, but the stored rows of this
     /// [`data_version`](super::DatasetState::data_version) with other values in some columns. The
     /// mode is then an overwrite, and the rows bring their own [`LOAD_COLUMN`](super::LOAD_COLUMN).
@@ -140,6 +143,7 @@ impl DatasetSpec {
             load: LoadId::random(),
             deletes: DeletePolicy::UNRESTRICTED,
             resolution: Resolution::Strict,
+            accepts_gaps: false,
             rewrites: None,
             is_erasure: false,
         }
@@ -201,6 +205,11 @@ impl DatasetSpec {
     /// Whether a writer whose loads are in doubt may start over, on top of the stored rows.
     pub(super) fn can_reload(&self) -> bool {
         self.is_idempotent() && !self.needs_checkpoint
+    }
+
+    /// Whether the scenario could add or count rows a second time if no state records them.
+    pub(super) fn could_duplicate_unknown_rows(&self) -> bool {
+        (self.mode == WriteMode::Append || self.needs_checkpoint) && !self.is_anonymous()
     }
 
     /// Whether the sink appends its rows even if they may duplicate those of earlier loads.

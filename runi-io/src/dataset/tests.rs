@@ -1889,6 +1889,84 @@ mod divergence {
     }
 }
 
+/// A table whose rows are older than its state, which a merge has started.
+fn adopted_by_merge(integrity: RowIntegrity, resolution: Resolution) -> Table {
+    let mut table = Table(StoredDataset {
+        state: None,
+        integrity,
+        has_rows: true,
+    });
+    table.load(&resolving(resolution, merge(&["id"])), &batch("a"));
+    table
+}
+
+#[test]
+fn each_appending_writer_adopts_rows_of_unknown_origin_itself() {
+    for (integrity, resolution) in [
+        (RowIntegrity::Diverged, Resolution::Adopt),
+        (RowIntegrity::Modified, Resolution::Strict),
+    ] {
+        let mut table = adopted_by_merge(integrity, resolution);
+        let (second, third) = (append("second"), append("third"));
+        let conflict = table.conflict(&second, &batch("b"));
+        assert_eq!(conflict, StateConflict::NotAdopted);
+
+        table.load(&resolving(Resolution::Adopt, second.clone()), &batch("b"));
+        assert_eq!(table.load(&second, &batch("c")), ADDS);
+        let conflict = table.conflict(&third, &batch("d"));
+        assert_eq!(conflict, StateConflict::NotAdopted);
+
+        let declared = DatasetSpec {
+            allows_new_writer: true,
+            ..third.clone()
+        };
+        assert_eq!(table.clone().load(&declared, &batch("d")), ADDS);
+
+        // An adoption outlives the loads that a restore undoes.
+        let mut restored = table.clone();
+        restored.0.state = Some(table.state().without_loads());
+        assert_eq!(restored.load(&second, &batch("c")), ADDS);
+
+        table.load(&resolving(Resolution::FullRefresh, second), &batch("c"));
+        assert_eq!(table.load(&third, &batch("d")), ADDS);
+    }
+}
+
+#[test]
+fn a_new_writer_that_cannot_duplicate_rows_needs_no_adoption() {
+    let mut table = adopted_by_merge(RowIntegrity::Diverged, Resolution::Adopt);
+    let second = DatasetSpec {
+        writer: append("second").writer,
+        scenario: "second".to_owned(),
+        code: Fingerprint::of(["second"]),
+        ..merge(&["id"])
+    };
+    assert_eq!(table.load(&second, &batch("b")), ADDS);
+}
+
+#[test]
+fn the_suggestion_to_adopt_keeps_the_flag_that_accepts_gaps() {
+    let spec = DatasetSpec {
+        accepts_gaps: true,
+        ..merge(&["id"])
+    };
+    let error = StateConflict::StateLost.into_error(SINK, &spec).to_string();
+    let command = "`runi run load --accept-gaps --adopt`";
+    assert!(error.contains(command), "{error}");
+}
+
+#[test]
+fn unusable_tombstones_may_be_those_of_another_scenario() {
+    let error = StateConflict::TombstonesUnusable.into_error(SINK, &merge(&["id"]));
+    for part in [
+        "by another scenario",
+        "`order=`",
+        "deletes of all scenarios",
+    ] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+}
+
 #[test]
 fn a_cursor_notices_a_restore_however_many_versions_the_table_has() {
     let writing = |inputs: &str, lowest: i64, highest: i64| BatchIdentity {

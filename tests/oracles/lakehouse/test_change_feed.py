@@ -194,6 +194,22 @@ def test_rows_without_a_checkpoint_are_only_kept_on_request(runi, tmp_path):
     assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2, 9]
 
 
+def test_the_advice_for_a_lost_state_keeps_the_flags_of_the_run(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    shutil.rmtree(tmp_path / "copy" / "_delta_log" / "_runi")
+
+    for flag in ["--adopt", "--accept-gaps"]:
+        output = replica.run("run", "copy", flag, exit=1)
+        output = " ".join(output.replace("│", " ").split())
+        assert "`runi run copy --accept-gaps --adopt`" in output, output
+
+    replica.run("run", "copy", "--accept-gaps", "--adopt")
+
+    assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2]
+
+
 def test_vacuumed_changes_fail(runi, tmp_path):
     replica = Replica(runi, tmp_path)
     replica.put(range(3), configuration=FEED)
@@ -380,9 +396,11 @@ def ordered_replica(runi, root, ordered, deletes=False, options=""):
         (["Change"], False, ""),
         (["Change"], False, ", allow_late=true"),
         (["Row"], True, ""),
+        (["Row"], True, ", allow_late=true"),
+        (["Row"], False, ", allow_late=true"),
         (["Change", "Row"], True, ""),
     ],
-    ids=["inferred", "inferred-late", "sink", "both"],
+    ids=["inferred", "inferred-late", "sink", "sink-late", "no-deletes", "both"],
 )
 def test_a_lower_ordering_value_is_never_ignored(
     runi, tmp_path, ordered, deletes, options, cause
@@ -418,14 +436,51 @@ def test_a_sink_that_is_ahead_ignores_no_lower_ordering_value(runi, tmp_path):
     replica.assert_fails("`part` has decreased")
 
 
-def test_a_sink_can_ask_for_the_highest_ordering_value(runi, tmp_path):
-    replica = ordered_replica(runi, tmp_path, ["Row"], options=", allow_late=true")
-    before = replica.rows("copy")
+def test_a_sink_without_an_order_applies_a_lower_value(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], True, ", allow_late=true")
+    replica.table().update(new_values={"part": 1}, predicate="id = 2")
+    replica.assert_fails("remove `duplicates=` and `order=`")
+
+    contracts = replica.read("contracts/all.contract")
+    unordered = contracts.replace(", duplicates=keep_last, order=part", "")
+    replica.write("contracts/all.contract", unordered)
+    replica.run("run", "copy", "--full-refresh", "--yes")
 
     replica.table().update(new_values={"part": 0}, predicate="id = 2")
+    replica.assert_catches_up()
+    replica.table().delete("id = 2")
+    replica.assert_catches_up()
+
+
+def reinsert(replica, id, part):
+    """Replicates the delete of a row, and then inserts it into the source again."""
+    replica.table().delete(f"id = {id}")
+    replica.assert_catches_up()
+
+    row = pyarrow.Table.from_pylist([{"id": id, "part": part, "v": "again"}], SCHEMA)
+    write_deltalake(replica.root / "t", row, mode="append")
+
+
+@pytest.mark.parametrize("options", ["", ", allow_late=true"], ids=["strict", "late"])
+def test_a_reinserted_row_is_never_ignored(runi, tmp_path, options):
+    replica = ordered_replica(runi, tmp_path, ["Row"], True, options)
+    reinsert(replica, id=1, part=1)
+    replica.assert_catches_up()
+
+    reinsert(replica, id=2, part=0)
+    replica.assert_fails("E0853")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    assert replica.rows("copy") == replica.rows("t")
+
+
+def test_a_table_of_versions_can_have_late_rows(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
+    reinsert(replica, id=2, part=0)
+
     replica.run("run")
 
-    assert replica.rows("copy") == before
+    assert [row["id"] for row in replica.rows("copy")] == [0, 1]
 
 
 @pytest.mark.parametrize(("strict", "kept"), [("Change", ["new"]), ("Row", [])])

@@ -108,15 +108,6 @@ impl SinkKinds {
 pub(super) fn ordering_fields(pipeline: &Pipeline) -> BTreeSet<ColumnRef> {
     let origins = |sink: &SinkNode| {
         let order = sink.mode.order()?;
-
-        // Only a sink with its own `order=` can ask to keep the highest value. An inferred order
-        // must never make it differ from a full run.
-        let binding = sink.contract.as_ref();
-        let key = binding.and_then(|binding| binding.contract.primary_key());
-        if sink.allow_late && key.is_some_and(|key| key.order.is_some()) {
-            return None;
-        }
-
         let lineage = pipeline.lineage.iter().find(|it| it.sink == sink.name)?;
         let column = lineage.columns.iter().find(|it| it.column == *order)?;
         Some(column.from.clone())

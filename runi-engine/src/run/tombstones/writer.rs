@@ -5,7 +5,7 @@ use super::markers::confirmations;
 use super::restatement::RestatementCheck;
 use super::set::{Capacity, Tombstones};
 use super::table::HistoryTable;
-use super::{SharedTombstones, reads_current_versions};
+use super::{SharedTombstones, reads_current_versions, replicates_feeds};
 use crate::error::EngineError;
 use crate::mask::EncryptionKey;
 use crate::run::context::RunContext;
@@ -54,6 +54,10 @@ pub(super) struct TombstoneWriter {
     accepts_conflicts: bool,
     /// Whether the retractions of an upsert become tombstones.
     remembers_retractions: bool,
+    /// See [`replicates_feeds`].
+    replicates_feeds: bool,
+    /// Whether a tombstone has suppressed a row that is not a delete.
+    has_dropped_rows: bool,
     /// The position after which an ordering value is in the future, or else the greatest one.
     present: Position,
     /// Set for a history.
@@ -128,6 +132,8 @@ impl TombstoneWriter {
             // A retraction only guards against older versions that arrive later. If there can be
             // none, its tombstone would merely hide a version whose ordering value was corrected.
             remembers_retractions: !reads_current_versions(pipeline),
+            replicates_feeds: replicates_feeds(pipeline, sink),
+            has_dropped_rows: false,
             present: if has_time_order(sink) {
                 now + MAX_ZONE_OFFSET
             } else {
@@ -176,6 +182,8 @@ impl TombstoneWriter {
         for change in changes {
             let is_current = self.check_upsert(change);
             is_kept.push(is_current);
+            self.has_dropped_rows |= !is_current && !change.is_delete;
+
             let is_remembered = self.remembers_retractions || !are_retractions;
             if change.position == NULL || !is_current || !is_remembered {
                 continue;
@@ -299,6 +307,8 @@ impl SinkWriter for TombstoneWriter {
             }
         }
 
+        let lacks_rows = self.replicates_feeds && self.has_dropped_rows;
+
         let Self {
             output,
             shared,
@@ -316,6 +326,7 @@ impl SinkWriter for TombstoneWriter {
                 conflict: restatement.or(conflict.filter(|_| !accepts_conflicts)),
                 original_rows,
             },
+            lacks_rows,
         }))
     }
 }
@@ -333,6 +344,8 @@ struct TombstoneOutput {
     output: BoxedStagedOutput,
     shared: SharedTombstones,
     change: TombstoneChange,
+    /// Whether a tombstone has suppressed a row of a replica.
+    lacks_rows: bool,
 }
 
 impl StagedOutput for TombstoneOutput {
@@ -341,8 +354,15 @@ impl StagedOutput for TombstoneOutput {
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
+        // Nothing accepts a missing row, so this takes precedence over conflicts that the load may
+        // resolve. Unlike a row of the feed, a replayed record can be late.
+        let mut change = self.change.clone();
+        if self.lacks_rows && !batch.is_ad_hoc {
+            change.conflict = Some(StateConflict::ReinsertIgnored);
+        }
+
         let prepared = self.output.prepare(&BatchIdentity {
-            tombstones: Some(self.change.clone()),
+            tombstones: Some(change),
             ..batch.clone()
         })?;
 

@@ -730,6 +730,7 @@ impl StateUpdate {
             times: TimeIndex::default(),
             write_order: WriteOrder::default(),
             has_untracked_rows: self.baseline.has_rows,
+            adopters: (self.baseline.has_rows && self.baseline.is_modified()).then(BTreeSet::new),
             lacks_load_column: false,
             witness: None,
             recent_commits: Vec::new(),

@@ -38,6 +38,7 @@ impl StateUpdate {
         if self.starts_over() {
             state.writers.clear();
             state.has_untracked_rows = spec.is_per_interval;
+            state.adopters = None;
         } else if baseline.loads(spec) == RecordedLoads::InDoubt {
             state.has_untracked_rows = true;
             for other in state.writers.values_mut() {
@@ -56,6 +57,9 @@ impl StateUpdate {
             }
         }
 
+        if let Some(adopters) = &mut state.adopters {
+            adopters.insert(spec.writer.clone());
+        }
         state.writers.insert(spec.writer.clone(), writer);
     }
 

@@ -86,8 +86,9 @@ fn parse(
 
     // The model knows which rows a table lacks if it continues from the checkpoint of another.
     let has_caveat = ADOPTION_CAVEATS.iter().any(|text| message.contains(text));
+    let adds_gaps = flags.contains(&"--accept-gaps") && !failed.accepts_gaps;
     let is_risky = flags.contains(&"--adopt") && has_caveat
-        || flags.contains(&"--accept-gaps") && !message.contains("continues without these rows");
+        || adds_gaps && !message.contains("continues without these rows");
     Ok(Some(if is_risky {
         Suggestion::RunAtRisk(command)
     } else {

@@ -22,6 +22,8 @@ impl Model {
         let was_disturbed = self.disturbance != Disturbance::None;
         let is_renamed = self.was_used(|old| old.names != now.names);
         let has_rows = self.candidates().any(|it| it.has_rows(self.workload));
+        // A suggestion to adopt only repeats the flag of the command.
+        let repeats_flag = command.accepts_gaps && message.contains("--accept-gaps --adopt");
 
         let is_explained = match *code {
             // Without the state, only the user knows the days to reload.
@@ -31,7 +33,7 @@ impl Model {
                 self.workload.can_replay() && (has_rows || was_disturbed) && !now.allows_empty
             }
             _ if command.is_full_refresh() => false,
-            _ if message.contains("--accept-gaps") => {
+            _ if message.contains("--accept-gaps") && !repeats_flag => {
                 is_disturbed && self.tables.len() > 1 && !command.accepts_gaps
             }
             "E0841" if message.contains("an unknown writer") => {
@@ -73,7 +75,9 @@ impl Model {
         let are_others_explained = others.all(|conflict| {
             if conflict.contains("an earlier name of this scenario") {
                 is_renamed
-            } else if conflict.starts_with("it was restored") {
+            } else if conflict.starts_with("it was restored")
+                || conflict.contains("older than its state")
+            {
                 is_disturbed
             } else {
                 has_rows && self.was_used(|old| self.conflicts(old))
