@@ -20,6 +20,7 @@ mod repeated_windows;
 pub(crate) mod set_operations;
 pub(crate) mod shifted_sums;
 pub(crate) mod small_groups;
+pub(crate) mod sort_columns;
 pub(crate) mod truth_tests;
 pub(crate) mod window_filters;
 pub(crate) mod window_keys;

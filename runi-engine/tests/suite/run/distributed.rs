@@ -473,6 +473,14 @@ fn partitioned_files_and_tables() {
 }
 
 #[test]
+fn all_processes_plan_a_sort_by_unselected_columns_alike() {
+    assert_same_results(&[
+        "select c.manager from orders o join customers c on o.customer = c.id \
+         order by o.version + o.amount + o.customer + c.id + o.id, o.id limit 20",
+    ]);
+}
+
+#[test]
 fn a_fail_rule_of_a_source_fails_the_run() {
     let rule = r#"  @rule(on_fail=fail) "known": id <> 150"#;
     Twins::new(rule, COPY).assert_both_fail("E0805");
