@@ -2,8 +2,9 @@
 //! current data if requested.
 
 use crate::cli::GlobalArgs;
-use crate::commands::run::{enforce_shutdown_timeout, interrupt_flag};
+use crate::commands::run::enforce_shutdown_timeout;
 use crate::error::CommandError;
+use crate::interrupt::interrupt_flag;
 use crate::render::status::run_name;
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;

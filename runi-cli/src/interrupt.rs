@@ -1,12 +1,13 @@
 //! Ends the process on Ctrl-C or `SIGTERM` without leaving a change half done, or a temporary file.
 //!
-//! This is the behavior of every command until it replaces the handler with
-//! [`interrupt_flag`](crate::commands::run::interrupt_flag), in order to stop by itself.
+//! This is the behavior of every command until it replaces the handler with [`interrupt_flag`], in
+//! order to stop by itself.
 
 use crate::error::Exit;
 use crate::scratch;
 use crate::shell::write_stderr;
-use signal_hook::consts::SIGINT;
+use signal_hook::SigId;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::ffi::c_int;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 
 static IS_INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// The signal actions that set [`IS_INTERRUPTED`]. Without them, the default handler does nothing.
+static DEFAULT_ACTIONS: Mutex<Vec<SigId>> = Mutex::new(Vec::new());
 /// The temporary files outside of the scratch directory.
 static TEMPORARY_FILES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
@@ -25,10 +28,32 @@ pub(crate) fn install_handler(signals: &[c_int]) -> std::io::Result<()> {
             Exit::Interrupted as i32,
             Arc::clone(&IS_INTERRUPTED),
         )?;
-        signal_hook::flag::register(signal, Arc::clone(&IS_INTERRUPTED))?;
+        let action = signal_hook::flag::register(signal, Arc::clone(&IS_INTERRUPTED))?;
+        runi_model::lock(&DEFAULT_ACTIONS).push(action);
     }
 
-    exit_on(signals, || true)
+    // Actions run in the order of their registration, so the flag is set before the thread wakes.
+    on_signal(signals, exit_if_interrupted)
+}
+
+/// Returns a flag that the first signal sets. A second signal exits the process. This replaces the
+/// handler of [`install_handler`].
+pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
+    let interrupt = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&interrupt);
+    let installed = on_signal(&[SIGINT, SIGTERM, SIGHUP], move || {
+        if flag.swap(true, Relaxed) {
+            exit(Exit::Interrupted);
+        }
+    });
+
+    // Otherwise, the default handler still ends the process.
+    if installed.is_ok() {
+        for action in runi_model::lock(&DEFAULT_ACTIONS).drain(..) {
+            signal_hook::low_level::unregister(action);
+        }
+    }
+    interrupt
 }
 
 /// Returns a flag that Ctrl-C sets. If it is already set, as it is at first, Ctrl-C exits.
@@ -36,21 +61,22 @@ pub(crate) fn cancel_flag() -> Arc<AtomicBool> {
     let cancel = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&cancel);
     // If this fails, Ctrl-C cancels nothing.
-    let _ = exit_on(&[SIGINT], move || flag.swap(true, Relaxed));
+    let _ = on_signal(&[SIGINT], move || {
+        if flag.swap(true, Relaxed) {
+            clean_up_and_exit();
+        }
+    });
     cancel
 }
 
-/// Starts a thread that exits at the first of `signals` for which `should_exit` returns `true`.
-fn exit_on(
-    signals: &[c_int],
-    should_exit: impl Fn() -> bool + Send + 'static,
-) -> std::io::Result<()> {
+/// Starts a thread that calls `handle` whenever one of `signals` arrives.
+fn on_signal(signals: &[c_int], handle: impl Fn() + Send + 'static) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     std::thread::Builder::new()
         .name("interrupt".to_owned())
         .spawn(move || {
-            if signals.forever().any(|_| should_exit()) {
-                clean_up_and_exit();
+            for _ in signals.forever() {
+                handle();
             }
         })?;
     Ok(())

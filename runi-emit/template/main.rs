@@ -7,10 +7,12 @@ use runi_embed::{
     Error, Exit, Interval, Project, RecoveredCommits, Resolution, RunCommand, RunOutcome,
     RunRequest, RunnerEvent, describe_notice,
 };
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -88,11 +90,11 @@ fn run(args: Args) -> Result<(), Error> {
 
     // The first signal stops the run cleanly. After a second one, the next run recovers.
     let interrupt = job.interrupt_flag();
-    let _ = ctrlc::set_handler(move || {
-        if interrupt.swap(true, Ordering::Relaxed) {
-            std::process::exit(Exit::Interrupted as i32);
-        }
-    });
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        let code = Exit::Interrupted as i32;
+        let _ = flag::register_conditional_shutdown(signal, code, Arc::clone(&interrupt));
+        let _ = flag::register(signal, Arc::clone(&interrupt));
+    }
 
     if args.follow {
         return job.follow(|outcome, _| report(&outcome));

@@ -1,11 +1,11 @@
 //! `runi executor`: works for the driver of a distributed run until it has finished.
 
-use super::run::interrupt_flag;
 use crate::cli::GlobalArgs;
 use crate::cli::values::{self, ArgValueError};
 use crate::error::{CommandError, Exit};
 use crate::executors::{self, build, token};
 use crate::host::check_threads;
+use crate::interrupt::interrupt_flag;
 use crate::shell::{Shell, StatusTone};
 use crate::slice::SlicePeers;
 use clap::Args;

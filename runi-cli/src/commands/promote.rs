@@ -2,6 +2,7 @@
 
 use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
+use crate::interrupt::interrupt_flag;
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::text::{number, table};
 use crate::shell::{Shell, StatusTone};
@@ -83,7 +84,7 @@ pub(super) fn exec(
 
     let root = workspace::root(global)?;
     let mut options = workspace::run_options(global, &workspace, &root, &selected.pipelines);
-    options.interrupt = super::run::interrupt_flag();
+    options.interrupt = interrupt_flag();
     let recovered = recovery::recover(
         &root,
         &options.connectors,

@@ -1,9 +1,10 @@
 //! `runi show`: prints the rows of a source, a step or an output.
 
-use super::run::{enforce_shutdown_timeout, interrupt_flag};
+use super::run::enforce_shutdown_timeout;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
+use crate::interrupt::interrupt_flag;
 use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;

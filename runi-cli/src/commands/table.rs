@@ -5,6 +5,7 @@ mod mask;
 use super::contract;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
+use crate::interrupt::interrupt_flag;
 use crate::render::text::{bytes, number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
@@ -192,8 +193,7 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
         return Err(not_a_table());
     }
 
-    ExistingTable::try_open(&stores, &root, &table, super::run::interrupt_flag())?
-        .ok_or_else(not_a_table)
+    ExistingTable::try_open(&stores, &root, &table, interrupt_flag())?.ok_or_else(not_a_table)
 }
 
 /// Redirects a table into an environment's output location, unless it is already there.

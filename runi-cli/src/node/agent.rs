@@ -2,9 +2,9 @@
 
 use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::{AgentArgs, NodeArgs, NodeKeyArgs, StateArgs};
-use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::host::runtime;
+use crate::interrupt::interrupt_flag;
 use crate::shell::{Shell, StatusTone};
 use crate::telemetry;
 use runi_agent::{Agent, ServerConnector};

@@ -2,9 +2,10 @@
 //! tables that dbt has built.
 
 use crate::cli::{DataFormat, GlobalArgs};
-use crate::commands::run::{enforce_shutdown_timeout, interrupt_flag};
+use crate::commands::run::enforce_shutdown_timeout;
 use crate::comparison::SAMPLES;
 use crate::error::CommandError;
+use crate::interrupt::interrupt_flag;
 use crate::render::diff::dataset_text;
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};

@@ -11,6 +11,7 @@ use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs, values};
 use crate::error::{CommandError, Exit};
 use crate::executors::{DistributionArgs, Executors};
 use crate::host::check_threads;
+use crate::interrupt::interrupt_flag;
 use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
 use crate::render::run::to_text;
@@ -402,20 +403,6 @@ pub(crate) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
             );
             crate::interrupt::exit(Exit::Interrupted);
         });
-}
-
-/// Returns a flag that the first interrupt sets. A second interrupt exits the process. This replaces
-/// the handler of [`crate::interrupt`].
-pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
-    let interrupt = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&interrupt);
-    // This fails only if `ctrlc` already has a handler, and nothing else in this process sets one.
-    let _ = ctrlc::set_handler(move || {
-        if flag.swap(true, Relaxed) {
-            crate::interrupt::exit(Exit::Interrupted);
-        }
-    });
-    interrupt
 }
 
 pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {

@@ -1,8 +1,8 @@
 //! `runi table mask`: applies new masks to the rows that a scenario has stored without them.
 
 use crate::cli::{DataFormat, GlobalArgs};
-use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
+use crate::interrupt::interrupt_flag;
 use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;

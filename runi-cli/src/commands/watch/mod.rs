@@ -5,10 +5,11 @@ mod edits;
 mod events;
 mod runs;
 
-use super::run::{enforce_shutdown_timeout, interrupt_flag};
+use super::run::enforce_shutdown_timeout;
 use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::host::check_threads;
+use crate::interrupt::interrupt_flag;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
