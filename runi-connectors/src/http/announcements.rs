@@ -71,16 +71,8 @@ pub(super) struct Totals<'a> {
     /// The responses without the empty ones at the end, which may stand for missing pages.
     pages: u64,
     pages_with_records: u64,
-    /// The fewest records in a page that is not empty.
-    smallest_page: Option<usize>,
-    /// Whether the latest page with records had fewer than each earlier one.
-    is_last_page_short: bool,
     /// Whether a response has declared its total to be a lower bound.
     is_capped: bool,
-    /// The name of a total that fell before it was reached.
-    fallen: Option<String>,
-    /// The name of a total that rose.
-    risen: Option<String>,
 }
 
 impl<'a> Totals<'a> {
@@ -98,11 +90,7 @@ impl<'a> Totals<'a> {
             responses: 0,
             pages: 0,
             pages_with_records: 0,
-            smallest_page: None,
-            is_last_page_short: false,
             is_capped: false,
-            fallen: None,
-            risen: None,
         }
     }
 
@@ -114,17 +102,12 @@ impl<'a> Totals<'a> {
         is_empty: bool,
     ) {
         let totals = self.find(headers, envelope);
-        self.note_changes(&totals);
         self.is_capped |= envelope.is_some_and(Envelope::has_capped_total);
 
         if !is_empty {
             self.pages_with_records += 1;
             let count = envelope.and_then(|it| it.record_count().or(it.records().map(<[_]>::len)));
             self.records = self.records.zip(count).map(|(sum, it)| sum + it as u64);
-
-            let sizes = count.zip(self.smallest_page);
-            self.is_last_page_short = sizes.is_some_and(|(own, smallest)| own < smallest);
-            self.smallest_page = self.smallest_page.into_iter().chain(count).min();
         }
 
         self.responses += 1;
@@ -135,29 +118,6 @@ impl<'a> Totals<'a> {
         for total in totals {
             self.announced.insert(total.name.clone(), total);
         }
-    }
-
-    /// Compares the totals of a response with the earlier ones, before its records are counted.
-    fn note_changes(&mut self, totals: &[Total]) {
-        for total in totals.iter().filter(|it| !it.is_unrelated) {
-            let Some(earlier) = self.binding().find(|it| it.name == total.name) else {
-                continue;
-            };
-
-            if total.value > earlier.value {
-                self.risen = Some(total.name.clone());
-            } else if total.value < earlier.value && self.is_unmet(earlier) {
-                self.fallen = Some(total.name.clone());
-            }
-        }
-    }
-
-    pub(super) fn fallen(&self) -> Option<&str> {
-        self.fallen.as_deref()
-    }
-
-    pub(super) fn risen(&self) -> Option<&str> {
-        self.risen.as_deref()
     }
 
     fn find(&self, headers: &HeaderMap, envelope: Option<&Envelope<'_>>) -> Vec<Total> {
@@ -206,12 +166,8 @@ impl<'a> Totals<'a> {
 
     /// The name of a total that is greater than what has arrived.
     pub(super) fn unmet(&self) -> Option<&str> {
-        let total = self.binding().find(|it| self.is_unmet(it))?;
-        Some(total.name.as_str())
-    }
-
-    fn is_unmet(&self, total: &Total) -> bool {
-        self.reached(total.unit).is_some_and(|it| total.value > it)
+        let is_unmet = |total: &&Total| self.reached(total.unit).is_some_and(|it| total.value > it);
+        Some(self.binding().find(is_unmet)?.name.as_str())
     }
 
     /// Whether exactly as much has arrived as a total announced, and no other total is unmet.
@@ -226,16 +182,16 @@ impl<'a> Totals<'a> {
     }
 
     /// Whether the totals explain why the next page is rejected or repeated. An API that limits
-    /// its results may limit its total too, so a fulfilled total needs a second sign.
+    /// its results may limit its total too, so a fulfilled total needs a second sign. A short last
+    /// page is none, because a limit can fall inside of a page.
     pub(super) fn mark_end(&self) -> bool {
         let counts_pages = |total: &Total| {
             total.unit == TotalUnit::Pages
                 && !total.is_unrelated
                 && self.reached(total.unit) == Some(total.value)
         };
-        let is_confirmed = self.is_last_page_short
-            || matches!(self.hint, PageHint::Named(_))
-            || self.binding().any(counts_pages);
+        let is_confirmed =
+            matches!(self.hint, PageHint::Named(_)) || self.binding().any(counts_pages);
 
         self.are_fulfilled() && is_confirmed && !self.is_capped
     }

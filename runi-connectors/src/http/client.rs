@@ -12,8 +12,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use ureq::http::header::{DATE, LOCATION, RETRY_AFTER};
-use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use ureq::http::header::{CONTENT_LENGTH, DATE, LOCATION, RETRY_AFTER, TRANSFER_ENCODING};
+use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version};
 use ureq::{Body, Timeout};
 use url::{Origin, Url};
 
@@ -46,6 +46,11 @@ pub(super) enum RequestError {
     Transport(String),
     #[error("each response is incomplete; {RETRY_HINT}")]
     Incomplete,
+    #[error(
+        "the responses have no length and keep changing, so they may be cut off; {RETRY_HINT}; if \
+         the content changes with each request, write `recheck=false`"
+    )]
+    Unconfirmed,
     /// The request did not reach the server.
     #[error("{0}; {RETRY_HINT}")]
     Refused(String),
@@ -71,6 +76,8 @@ pub(super) struct ApiResponse {
     /// The origin that receives secrets, if another server has sent or chosen this response. Its
     /// links must not lead there.
     pub(super) forbidden_origin: Option<Origin>,
+    /// The hash of the body, if only the end of the connection has delimited it.
+    pub(super) unframed_body: Option<blake3::Hash>,
 }
 
 pub(super) struct ApiClient<'a> {
@@ -196,11 +203,13 @@ impl<'a> ApiClient<'a> {
             let (head, body) = self.send(&url, is_own && !withholds_secrets)?.into_parts();
             match head.status.as_u16() {
                 200 | 203 | 204 => {
-                    self.store(body, spool)?;
+                    let hash = self.store(body, spool)?;
+                    let is_framed = is_framed(head.version, &head.headers);
                     return Ok(ApiResponse {
                         url,
                         headers: head.headers,
                         forbidden_origin: withholds_secrets.then_some(origin),
+                        unframed_body: (!is_framed).then_some(hash),
                     });
                 }
                 301..=303 | 307 | 308 => {
@@ -243,12 +252,14 @@ impl<'a> ApiClient<'a> {
         })
     }
 
+    /// Returns the hash of the body.
     fn store(
         &self,
         body: Body,
         spool: &mut ResponseSpool,
-    ) -> Result<(), AttemptError<RequestError>> {
+    ) -> Result<blake3::Hash, AttemptError<RequestError>> {
         let mut body = body.into_reader();
+        let mut hasher = blake3::Hasher::new();
 
         loop {
             let (rest, chunk) = self.interruptible(move || {
@@ -262,8 +273,9 @@ impl<'a> ApiClient<'a> {
             })?;
 
             spool.append(&chunk).map_err(RequestError::Disk)?;
+            hasher.update(&chunk);
             if (chunk.len() as u64) < CHUNK_BYTES {
-                return Ok(());
+                return Ok(hasher.finalize());
             }
             body = rest;
         }
@@ -310,6 +322,17 @@ impl<'a> ApiClient<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a dropped connection can be told from the end of the body (RFC 9112, section 6.3).
+fn is_framed(version: Version, headers: &HeaderMap) -> bool {
+    let is_chunked = |value: &HeaderValue| {
+        let mut codings = value.to_str().unwrap_or_default().split(',');
+        codings.any(|coding| coding.trim().eq_ignore_ascii_case("chunked"))
+    };
+    let has_chunks = headers.get_all(TRANSFER_ENCODING).iter().any(is_chunked);
+
+    headers.contains_key(CONTENT_LENGTH) || (has_chunks && version != Version::HTTP_10)
 }
 
 /// Whether the error shows that no request was sent.

@@ -1,8 +1,9 @@
 //! Requests a page until its response can be trusted.
 //!
 //! An empty body, `{}` or `"data": null` is how some APIs end, but also what a failing server or a
-//! dropped connection leaves. So a response with a defect only counts if a second request has the
-//! same defect. Otherwise it was lost, like one that never arrived.
+//! dropped connection leaves. And a body without a length looks the same whether it is complete or
+//! cut off. So a response with a defect only counts if a second request has the same defect.
+//! Otherwise it was lost, like one that never arrived.
 
 use super::client::{ApiClient, ApiResponse, RETRY, RequestError};
 use super::pagination::{Defect, Paginator, is_page_rejected};
@@ -28,27 +29,40 @@ pub(super) fn fetch_page(
     let start = spool.size();
     let mut backoff = RETRY.backoff();
     let mut page = fetch_once(client, url, spool, paginator, is_json)?;
+    // A dropped connection only shortens a body, so nothing shorter can be the complete one.
+    let mut longest_unframed = 0_u64;
 
-    while page.defect.is_some() {
-        let delay = backoff.next().ok_or(RequestError::Incomplete)?;
+    while let Some(defect) = &page.defect {
+        let end = spool.size();
+        if matches!(defect, Defect::Unframed(_)) {
+            longest_unframed = longest_unframed.max(end - start);
+        }
+        let is_long_enough = end - start >= longest_unframed;
+
+        let delay = backoff.next().ok_or(match longest_unframed {
+            0 => RequestError::Incomplete,
+            _ => RequestError::Unconfirmed,
+        })?;
         tracing::info!("the response may be incomplete, retrying in {delay:?}");
         client.sleep(delay)?;
-        spool.truncate(start);
 
         match fetch_once(client, url, spool, paginator, is_json) {
-            Ok(retry) if retry.defect != page.defect => {
+            Ok(retry) if retry.defect != page.defect || !is_long_enough => {
                 paginator.note_lost_response();
+                spool.remove(start..end);
                 page = retry;
                 continue;
             }
             Ok(_) => {}
             // A server may close a cursor with its last response.
-            Err(RequestError::Status(status)) if is_page_rejected(status) => {}
+            Err(RequestError::Status(status)) if is_page_rejected(status) && is_long_enough => {}
+            Err(RequestError::Status(status)) if is_page_rejected(status) => {
+                return Err(RequestError::Unconfirmed);
+            }
             Err(error) => return Err(error),
         }
 
-        spool.truncate(start);
-        spool.append(page.body.as_deref().unwrap_or_default())?;
+        spool.truncate(end);
         break;
     }
     Ok(page)

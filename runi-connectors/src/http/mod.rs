@@ -2,6 +2,7 @@
 //! sees each response once, and fails before it writes if one is missing.
 
 mod announcements;
+mod boundary;
 mod client;
 mod envelope;
 mod fetch;
@@ -11,9 +12,10 @@ mod spool;
 
 use crate::SecretResolver;
 use crate::common::connections::InUse;
+use boundary::PageSnapshot;
 use client::{ApiClient, RequestError};
 use fetch::fetch_page;
-use pagination::{Disruption, PageError, Paginator, Step};
+use pagination::{Disruption, PageError, Paginator, Step, is_page_rejected};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, drain};
 use runi_io::secret::{SecretOrigins, password};
@@ -156,29 +158,40 @@ impl HttpConnector {
         let mut next = Some(client.first_url().clone());
 
         while let Some(url) = next {
+            let previous = paginator.take_snapshot();
             let start = spool.size();
-            let page = match fetch_page(client, &url, &mut spool, &mut paginator, is_json) {
-                Ok(page) => page,
-                Err(RequestError::Interrupted) => return Err(StorageError::Interrupted),
+            let step = match fetch_page(client, &url, &mut spool, &mut paginator, is_json) {
+                Ok(page) => paginator.advance(&page.response, page.body.as_deref(), is_json),
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
                     return Err(lost_page.map_or_else(|| no_input(spec), lost_error));
                 }
-                Err(RequestError::Status(status)) if paginator.ends_with(status) => break,
-                Err(error) => {
-                    let message = format!("page {}: {error}", pages.len() + 1);
-                    return Err(io_error(io::Error::other(message)));
+                Err(RequestError::Status(status)) if paginator.ends_with(status) => {
+                    Ok(Step::PastEnd)
                 }
+                Err(RequestError::Status(status)) if paginator.may_be_capped(status) => {
+                    Err(PageError::UnconfirmedEnd(status))
+                }
+                Err(error) => return Err(request_error(spec, pages.len() + 1, error)),
             };
-            let range = start..spool.size();
 
-            let step = paginator.advance(&page.response, page.body.as_deref(), is_json);
+            // Insertions can also move a whole page into the next one, which looks like a loop.
+            let has_ended = matches!(step, Ok(Step::End | Step::PastEnd));
+            if let Some(page) = previous
+                && matches!(step, Ok(_) | Err(PageError::Loop(_)))
+            {
+                let mut scratch = ResponseSpool::create_in(directory.path())?;
+                let result = has_shifted(client, &page, &mut scratch, &mut paginator, has_ended);
+                if result.map_err(|error| request_error(spec, pages.len(), error))? {
+                    return Ok(DownloadOutcome::Disrupted(Disruption::Shifted(pages.len())));
+                }
+            }
+
             next = match step.map_err(page_error)? {
                 Step::Next(url) => Some(url),
                 Step::End => None,
                 Step::PastEnd => break,
-                Step::Disrupted(cause) => return Ok(DownloadOutcome::Disrupted(cause)),
             };
-            pages.push(range);
+            pages.push(start..spool.size());
             spool.append(b"\n").map_err(io_error)?;
         }
 
@@ -204,17 +217,17 @@ impl HttpConnector {
         });
 
         let doubtful_next = paginator.doubtful_next();
-        let needs_count = paginator.needs_record_count();
+        let needs_count = paginator.needs_record_count() || lost_page.is_some();
         let records = needs_count.then(|| count_records(&download, spec));
-        paginator.finish(records.transpose()?).map_err(page_error)?;
+        let records = records.transpose()?;
+        // Only decoding shows that a page such as a CSV header has no records.
+        if let Some(page) = lost_page.filter(|_| records == Some(0)) {
+            return Err(lost_error(page));
+        }
+        paginator.finish(records).map_err(page_error)?;
 
         if let Some(name) = doubtful_next {
-            tracing::warn!(
-                target: "runi::sources",
-                "source `{}`: the response has no field or header `{name}`, so only one page was \
-                 read; if there are more, check `next=`",
-                spec.name
-            );
+            warn_of_absent_next(spec, &name);
         }
         Ok(DownloadOutcome::Complete(download))
     }
@@ -223,6 +236,41 @@ impl HttpConnector {
         let origin = (self.secrets)(reference).map(|origin| (reference.to_owned(), origin));
         let value = password(reference, &SecretOrigins::from_iter(origin), &self.root)?;
         Ok(String::from_utf8_lossy(&value).trim().to_owned())
+    }
+}
+
+fn request_error(spec: &SourceSpec<'_>, page: usize, error: RequestError) -> StorageError {
+    match error {
+        RequestError::Interrupted => StorageError::Interrupted,
+        error => {
+            let cause = io::Error::other(format!("page {page}: {error}"));
+            StorageError::io("read", spec.location.path.as_str())(cause)
+        }
+    }
+}
+
+fn warn_of_absent_next(spec: &SourceSpec<'_>, name: &str) {
+    tracing::warn!(
+        target: "runi::sources",
+        "source `{}`: the response has no field or header `{name}`, so only one page was read; if \
+         there are more, check `next=`",
+        spec.name
+    );
+}
+
+/// Requests `page` again, and returns whether its boundary with the next page has moved.
+fn has_shifted(
+    client: &ApiClient<'_>,
+    page: &PageSnapshot,
+    scratch: &mut ResponseSpool,
+    paginator: &mut Paginator<'_>,
+    has_ended: bool,
+) -> Result<bool, RequestError> {
+    match fetch_page(client, &page.address, scratch, paginator, true) {
+        Ok(again) => Ok(paginator.has_shifted(page, again.body.as_deref(), has_ended)),
+        // Deletions have removed the page.
+        Err(RequestError::Status(status)) if is_page_rejected(status) => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -7,6 +7,7 @@
 //! `total=` replace the detection.
 
 use super::announcements::{NextPageSigns, Totals, header_token};
+use super::boundary::PageSnapshot;
 use super::client::ApiResponse;
 use super::envelope::{Envelope, token};
 use super::replay::{PageTrace, ReplayLog};
@@ -43,9 +44,15 @@ pub(super) enum PageError {
     MissingHint(&'static str, String, &'static str),
     #[error(
         "does not end: page {0} repeats an earlier one; check the names in the pagination \
-         arguments, or name the flag that marks the last page with `more=`"
+         arguments, or name the flag that marks the last page with `more=` or an exact total with \
+         `total=`"
     )]
     Loop(u64),
+    #[error(
+        "responds with {0} after its announced total, which may be a limit on the results; narrow \
+         the query, or name the total with `total=` if it is exact"
+    )]
+    UnconfirmedEnd(StatusCode),
     #[error(
         "does not end after {0} pages; narrow the query, or name the flag that marks the last page \
          with `more=`"
@@ -84,7 +91,7 @@ fn not_json_advice(page: u64) -> &'static str {
     }
 }
 
-/// Why a response is not a well-formed page. Equal defects confirm each other.
+/// Why a response may not be a complete page. Equal defects confirm each other.
 #[derive(PartialEq, Eq)]
 pub(super) enum Defect {
     EmptyBody,
@@ -92,6 +99,8 @@ pub(super) enum Defect {
     Truncated(blake3::Hash),
     /// Only the top-level keys are compared, because values such as a request ID always differ.
     MissingRecords(BTreeSet<String>),
+    /// Only the end of the connection has delimited the body, which has this hash.
+    Unframed(blake3::Hash),
 }
 
 /// Why the pages so far may have a gap or an overlap, which a new download can avoid.
@@ -103,10 +112,11 @@ pub(super) enum Disruption {
     )]
     LostPage(u64),
     #[error(
-        "`{0}` changed during the download, so records may have moved between pages; \
-         {RETRY_HINT}; to accept skipped and repeated records, write `total=none`"
+        "page {0} changed during the download, so records may have moved between pages; \
+         {RETRY_HINT}; if records have fields that change with each request, give the contract a \
+         `@key`; to accept skipped and repeated records, write `recheck=false`"
     )]
-    Shifted(String),
+    Shifted(usize),
 }
 
 /// What follows from a response.
@@ -115,8 +125,6 @@ pub(super) enum Step {
     End,
     /// The previous page was the last one, and this response must be discarded.
     PastEnd,
-    /// All pages must be discarded.
-    Disrupted(Disruption),
 }
 
 pub(super) struct Paginator<'a> {
@@ -130,8 +138,8 @@ pub(super) struct Paginator<'a> {
     empty_pages: u64,
     /// The hashes of the earlier addresses, and of the records of the earlier pages.
     seen: HashSet<blake3::Hash>,
-    /// The hash of the last record of each earlier page, with `page=` or `offset=`.
-    last_records: HashSet<blake3::Hash>,
+    /// The latest page, if it must be requested again after the next one.
+    snapshot: Option<PageSnapshot>,
     /// The top-level keys of the earlier pages.
     known_keys: HashSet<String>,
     /// The name of the header or field that announced a page which has not arrived.
@@ -169,7 +177,7 @@ impl<'a> Paginator<'a> {
             root,
             contract,
             seen: HashSet::from([blake3::hash(first.as_str().as_bytes())]),
-            last_records: HashSet::new(),
+            snapshot: None,
             current: first,
             replay_log: ReplayLog::default(),
             pages: 0,
@@ -223,17 +231,31 @@ impl<'a> Paginator<'a> {
         body: Option<&[u8]>,
         is_json: bool,
     ) -> Option<Defect> {
-        let body = trimmed(body?);
+        let unframed = response.unframed_body.map(Defect::Unframed);
+        let unframed = unframed.filter(|_| !self.request.skips_recheck);
+
+        let Some(body) = body.map(trimmed) else {
+            return unframed;
+        };
         if body.is_empty() {
             return Some(Defect::EmptyBody);
         }
 
         let Some(document) = parse(Some(body), is_json) else {
-            return (is_json && is_truncated(body)).then(|| Defect::Truncated(blake3::hash(body)));
+            if is_json && is_truncated(body) {
+                return Some(Defect::Truncated(blake3::hash(body)));
+            }
+            return unframed;
         };
         let envelope = Envelope::new(&document, self.root);
         if !envelope.lacks_records() {
-            return None;
+            // A document shows its own end, unless it may be the first line of JSON Lines.
+            let allows_lines = matches!(
+                self.request.pagination,
+                Pagination::LinkHeader | Pagination::None
+            );
+            return unframed
+                .filter(|_| allows_lines && self.root.is_empty() && document.is_object());
         }
 
         // A page with a link or a cursor has only omitted an empty array, and a second request
@@ -266,6 +288,37 @@ impl<'a> Paginator<'a> {
         })
     }
 
+    /// The latest page, which [`Self::has_shifted`] must check once the next one has arrived.
+    pub(super) fn take_snapshot(&mut self) -> Option<PageSnapshot> {
+        self.snapshot.take()
+    }
+
+    /// Whether `body`, from a second request for `page`, shows that its boundary has moved.
+    /// `has_ended` says whether the response after `page` has ended the download.
+    pub(super) fn has_shifted(
+        &self,
+        page: &PageSnapshot,
+        body: Option<&[u8]>,
+        has_ended: bool,
+    ) -> bool {
+        let document = parse(body.map(trimmed), true);
+        let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
+        let records = envelope.and_then(|it| it.records()).unwrap_or_default();
+
+        // Records that were added to the end of a page leave no gap if the next offset has
+        // included them, or if nothing after them has been read or announced.
+        let is_offset = matches!(self.request.pagination, Pagination::Offset(_));
+        let is_last = has_ended
+            && self
+                .snapshot
+                .as_ref()
+                .is_none_or(|it| it.records.is_empty())
+            && self.totals.unmet().is_none();
+        let has_gap = records.len() > page.records.len() && !is_offset && !is_last;
+
+        has_gap || !page.is_prefix_of(records, self.contract)
+    }
+
     /// Whether a flag or the totals say that no more records follow.
     fn is_complete(&self) -> bool {
         self.is_marked_last || (self.announced_by.is_none() && self.totals.mark_end())
@@ -283,6 +336,11 @@ impl<'a> Paginator<'a> {
 
         let is_numbered = matches!(self.request.pagination, Pagination::PageNumber(_));
         status == StatusCode::NOT_FOUND && (is_numbered || self.announced_by.is_some())
+    }
+
+    /// Whether an error status follows a total that has been reached, but may be a limit.
+    pub(super) fn may_be_capped(&self, status: StatusCode) -> bool {
+        is_page_rejected(status) && self.announced_by.is_none() && self.totals.are_fulfilled()
     }
 
     /// Takes the response to the latest request. `body` is `None` if it is too large to be parsed.
@@ -340,8 +398,11 @@ impl<'a> Paginator<'a> {
         };
         self.replay_log.add_page(self.pages, trace);
 
-        if let Some(total) = self.find_shift(records.unwrap_or_default()) {
-            return Ok(Step::Disrupted(Disruption::Shifted(total)));
+        if !self.follows_links_or_cursors() && !self.request.skips_recheck {
+            self.snapshot = Some(PageSnapshot {
+                address: self.current.clone(),
+                records: records.unwrap_or_default().to_vec(),
+            });
         }
 
         let next = match (&self.request.more, signs.has_more) {
@@ -365,26 +426,6 @@ impl<'a> Paginator<'a> {
         let omits_records = self.has_root && envelope.is_some();
         let records = envelope.and_then(Envelope::records);
         records.map_or(is_blank || omits_records, <[_]>::is_empty)
-    }
-
-    /// Takes the records of a page, and returns the name of a total whose change has moved
-    /// records between pages that are requested by position.
-    ///
-    /// A deletion may have moved an unread record to an earlier page, which leaves no other trace.
-    /// An insertion is harmless unless it pushes the last record of a page into a later one.
-    fn find_shift(&mut self, records: &[Value]) -> Option<String> {
-        let (Pagination::PageNumber(_) | Pagination::Offset(_)) = &self.request.pagination else {
-            return None;
-        };
-
-        let hash = |record: &Value| blake3::hash(record.to_string().as_bytes());
-        let is_repeated = |record: &Value| self.last_records.contains(&hash(record));
-        let risen = self.totals.risen();
-        let risen = risen.filter(|_| records.iter().any(is_repeated));
-        let total = self.totals.fallen().or(risen).map(str::to_owned);
-
-        self.last_records.extend(records.last().map(hash));
-        total
     }
 
     fn find_absent_next(

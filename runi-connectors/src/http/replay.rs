@@ -3,7 +3,8 @@
 //! A server may advance a cursor with each request, as with a scroll. If a response is lost, the
 //! retry then returns the page after it, and nothing in that page shows the gap. So a download in
 //! which a response to a link or a cursor was lost only counts if an earlier request can be
-//! replayed: the server must return to a page that it has left behind.
+//! replayed: the server must return to a page that it has left behind. If only the first response
+//! was lost, that page is the first one, whose address may hold a scroll that is already open.
 
 use url::Url;
 
@@ -33,6 +34,7 @@ impl PageTrace {
 pub(super) struct ReplayLog {
     /// The number of the latest page whose response was lost.
     lost_page: Option<u64>,
+    first: Option<PageTrace>,
     /// The latest page, unless it is the first one, whose address may open a new scroll.
     previous: Option<PageTrace>,
     /// A page whose address and next address the server has both replaced since. A server that
@@ -40,8 +42,6 @@ pub(super) struct ReplayLog {
     checkpoint: Option<PageTrace>,
     /// Whether an address has returned two different pages.
     has_scroll: bool,
-    /// Whether the first page has records and leads to itself.
-    starts_in_scroll: bool,
     has_records: bool,
 }
 
@@ -54,7 +54,7 @@ impl ReplayLog {
     pub(super) fn add_page(&mut self, page_number: u64, page: PageTrace) {
         self.has_records |= !page.is_empty;
         if page_number == 1 {
-            self.starts_in_scroll = page.leads_to_itself() && !page.is_empty;
+            self.first = Some(page);
             return;
         }
 
@@ -74,14 +74,15 @@ impl ReplayLog {
     /// The number of a page that a retry may have skipped.
     pub(super) fn doubtful_page(&self) -> Option<u64> {
         self.lost_page
-            .filter(|number| *number > 1 || self.starts_in_scroll)
     }
 
     /// The page to replay. `None` if no replay can prove that requests are idempotent.
     pub(super) fn checkpoint(&self) -> Option<&PageTrace> {
-        self.checkpoint
-            .as_ref()
-            .filter(|_| !self.has_scroll && !self.starts_in_scroll)
+        let page = match self.lost_page {
+            Some(1) => self.first.as_ref(),
+            _ => self.checkpoint.as_ref().filter(|_| !self.has_scroll),
+        };
+        page.filter(|_| !self.starts_in_scroll())
     }
 
     pub(super) fn has_records(&self) -> bool {
@@ -90,6 +91,6 @@ impl ReplayLog {
 
     /// Whether the first address is itself a scroll cursor, which a restart would not rewind.
     pub(super) fn starts_in_scroll(&self) -> bool {
-        self.starts_in_scroll
+        self.first.as_ref().is_some_and(PageTrace::leads_to_itself)
     }
 }

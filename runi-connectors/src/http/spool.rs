@@ -2,6 +2,7 @@
 
 use runi_io::sealed::{SealedFile, SpillContent, SpillError};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::Path;
 
 /// Each read decrypts whole blocks.
@@ -47,6 +48,17 @@ impl ResponseSpool {
     pub(super) fn truncate(&mut self, size: u64) {
         let kept = self.blocks.partition_point(|block| block.end <= size);
         self.blocks.truncate(kept);
+    }
+
+    /// Discards what was appended between two calls of [`Self::size`]. Later bytes take its place.
+    pub(super) fn remove(&mut self, range: Range<u64>) {
+        let first = self.blocks.partition_point(|it| it.end <= range.start);
+        self.blocks.retain(|it| !range.contains(&it.start));
+
+        for block in self.blocks.iter_mut().skip(first) {
+            block.start -= range.end - range.start;
+            block.end -= range.end - range.start;
+        }
     }
 
     /// Fills `buffer` with the bytes from `offset`.

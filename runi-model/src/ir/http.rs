@@ -49,6 +49,9 @@ pub struct HttpRequest {
     /// `total=`: the header, or the keys in the JSON body, with the number of all records.
     #[serde(skip_serializing_if = "PageHint::is_detect")]
     pub total: PageHint<Vec<String>>,
+    /// `recheck=false`: no second request looks for moved records or for a body that was cut off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_recheck: bool,
 }
 
 /// Where a response says something about the other pages.

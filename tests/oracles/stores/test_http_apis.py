@@ -811,6 +811,32 @@ def test_a_restart_that_finds_the_scroll_used_up_fails(api, client, past_end):
     client.fails("was lost", "@retry")
 
 
+@pytest.mark.parametrize("past_end", [None, NOT_FOUND], ids=["empty", "404"])
+@pytest.mark.parametrize(("cursor", "size"), [("rotates", 1), ("ends", 3)])
+def test_the_first_page_of_an_open_scroll_is_not_skipped(
+    api, client, cursor, size, past_end
+):
+    scroll(api, GATEWAY_TIMEOUT, lambda it, _: it == 1, size, cursor, past_end)
+    client.define(f"{api.url}?scroll=same", SCROLL)
+
+    client.fails("was lost")
+
+
+def test_an_open_scroll_whose_only_page_is_lost_fails(api, client):
+    scroll(api, GATEWAY_TIMEOUT, lambda request, _: request == 1, 4)
+    client.define(f"{api.url}?scroll=same", SCROLL)
+
+    client.fails("was lost")
+
+
+@pytest.mark.parametrize("cursor", SCROLL_CURSORS)
+def test_the_request_that_opens_a_scroll_can_be_retried(api, client, cursor):
+    scroll(api, GATEWAY_TIMEOUT, lambda request, _: request == 1, cursor=cursor)
+    client.define(api.url, SCROLL)
+
+    assert client.records() == RECORDS
+
+
 @pytest.mark.parametrize("volatile", [None, "records", "cursors"])
 def test_a_long_download_from_a_flaky_server_does_not_restart(api, client, volatile):
     records = [{"id": id} for id in range(1, 101)]
@@ -899,56 +925,181 @@ def test_a_page_that_stays_truncated_fails(api, client):
     client.fails("E2106", "no JSON document", "run again")
 
 
-def changing(api, changes):
-    """`changes` has the records that replace the earlier ones after the nth request."""
-    records = RECORDS
+CSV = "id\n" + "".join(f"{it['id']}\n" for it in RECORDS)
+JSON_LINES = "".join(f"{json.dumps(it)}\n" for it in RECORDS)
+
+
+@pytest.mark.parametrize("cut", [[], [1], [2], [2, 3]], ids=str)
+@pytest.mark.parametrize(
+    ("type", "body", "length"),
+    [("csv", CSV, 7), ("json", JSON_LINES, 10), ("json", JSON_LINES, 20)],
+    ids=["csv", "one json line", "two json lines"],
+)
+def test_a_body_without_a_length_is_confirmed(api, client, type, body, length, cut):
+    def respond(query):
+        return 200, NO_LENGTH, body[:length] if len(api.requests) in cut else body
+
+    api.respond = respond
+    client.define(api.url, ", next=none", type)
+
+    assert client.records() == RECORDS
+    assert len(api.requests) == max(cut, default=0) + 2
+
+
+@pytest.mark.parametrize(
+    ("type", "arguments", "headers", "body"),
+    [
+        ("csv", "", {}, CSV),
+        (
+            "csv",
+            "",
+            NO_LENGTH | {"Transfer-Encoding": "chunked"},
+            f"{len(CSV):x}\r\n{CSV}\r\n0\r\n\r\n",
+        ),
+        ("json", "", NO_LENGTH, RECORDS),
+        ("csv", ", recheck=false", NO_LENGTH, CSV),
+    ],
+    ids=["length", "chunked", "array", "turned off"],
+)
+def test_other_bodies_are_requested_once(
+    api, client, monkeypatch, type, arguments, headers, body
+):
+    monkeypatch.setattr(Handler, "protocol_version", "HTTP/1.1")
+    api.respond = lambda query: (200, headers | {"Connection": "close"}, body)
+    client.define(api.url, f", next=link{arguments}", type)
+
+    assert client.records() == RECORDS
+    assert len(api.requests) == 1
+
+
+def test_confirming_a_body_does_not_silently_use_up_a_scroll(api, client):
+    bodies = iter(["id\n1\n2\n", "id\n3\n"])
 
     def respond(query):
-        nonlocal records
+        body = next(bodies, None)
+        return (200, NO_LENGTH, body) if body else NOT_FOUND
+
+    api.respond = respond
+    client.define(f"{api.url}?scroll=open", "", "csv")
+
+    client.fails("may be cut off", "`recheck=false`")
+
+
+def test_a_refused_connection_leaves_the_target_unchanged(api, client):
+    api.respond = by_link
+    client.define(api.url, ", next=link")
+    assert client.records() == RECORDS
+    before = client.read("out.jsonl")
+
+    api.shutdown()
+    api.server_close()
+    output = " ".join(client.run("run", exit=4).replace("│", " ").split())
+
+    assert "E0801" in output and "refused" in output, output
+    assert client.read("out.jsonl") == before
+
+
+POSITIONS = ["offset=skip", "page=page"]
+
+
+def changing(api, client, arguments, records_at, past_end=None):
+    """`records_at` takes the number of a request, and returns all records at that time."""
+
+    def respond(query):
+        request = len(api.requests)
         start = int(query["skip"]) + (int(query["page"]) - 1) * PAGE_SIZE
-        body = {"data": records[start : start + PAGE_SIZE], "total": len(records)}
-        records = changes.get(len(api.requests), records)
-        return body
+        records = records_at(request)[start : start + PAGE_SIZE]
+        body = {"data": records, "request": request}
+        return body if records else past_end or body
 
     api.requests.clear()
     api.respond = respond
-
-
-@pytest.mark.parametrize("arguments", ["offset=skip", "page=page"])
-@pytest.mark.parametrize(
-    ("after", "records", "expected", "downloads"),
-    [
-        (1, RECORDS[1:], RECORDS[1:], 2),
-        (2, RECORDS[1:], RECORDS[1:], 2),
-        (3, RECORDS[1:], RECORDS, 1),
-        (1, [{"id": 0}, *RECORDS], [{"id": 0}, *RECORDS], 2),
-        (1, [*RECORDS, {"id": 8}], [*RECORDS, {"id": 8}], 1),
-    ],
-    ids=["deleted", "last page lost", "deleted afterwards", "inserted", "appended"],
-)
-def test_shifted_records_restart_the_download(
-    api, client, arguments, after, records, expected, downloads
-):
-    changing(api, {after: records})
     client.define(f"{api.url}?skip=0&page=1", f", root=data, {arguments}")
 
-    assert client.records() == expected
-    queries = [query for query, _ in api.requests]
-    assert queries.count({"skip": "0", "page": "1"}) == downloads
+
+CHANGES = {
+    "deleted": RECORDS[1:],
+    "inserted": [{"id": 0}, *RECORDS],
+    "page inserted": [{"id": -2}, {"id": -1}, {"id": 0}, *RECORDS],
+    "same total": [*RECORDS[1:], {"id": 8}],
+    "moved to the end": [*RECORDS[1:], RECORDS[0]],
+}
 
 
-def test_records_that_keep_shifting_fail_unless_that_is_accepted(api, client):
-    changes = {1: RECORDS[1:], 3: RECORDS[2:], 5: RECORDS[3:]}
-    url, arguments = f"{api.url}?skip=0&page=1", ", root=data, offset=skip"
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize(
+    ("arguments", "past_end"),
+    [("offset=skip", None), ("page=page", None), ("page=page", NOT_FOUND)],
+    ids=["offset", "page", "page until 404"],
+)
+def test_shifted_records_restart_the_download(api, client, arguments, past_end, change):
+    # An undisturbed download makes seven requests.
+    for after in range(1, 7):
 
-    changing(api, changes)
-    client.define(url, arguments)
-    client.fails("`total` changed", "`total=none`")
+        def records_at(request, after=after):
+            return CHANGES[change] if request > after else RECORDS
+
+        changing(api, client, arguments, records_at, past_end)
+        assert client.records() in (RECORDS, CHANGES[change]), after
+
+
+@pytest.mark.parametrize("arguments", POSITIONS)
+def test_a_shift_that_is_undone_restarts_the_download(api, client, arguments):
+    changing(api, client, arguments, lambda it: RECORDS[1:] if it == 2 else RECORDS)
+
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("arguments", POSITIONS)
+@pytest.mark.parametrize(("after", "count"), [(1, 8), (6, 7)])
+def test_appended_records_cause_no_restart(api, client, arguments, after, count):
+    grown = [*RECORDS, {"id": 8}]
+    changing(api, client, arguments, lambda it: grown if it > after else RECORDS)
+
+    assert client.records() == grown[:count]
+    assert len(api.requests) == 7
+
+
+@pytest.mark.parametrize("arguments", POSITIONS)
+def test_appended_records_leave_no_gap(api, client, arguments):
+    grown = [{"id": id} for id in range(1, 11)]
+    changing(api, client, arguments, lambda it: grown if it > 4 else RECORDS)
+
+    assert client.records() == grown
+
+
+@pytest.mark.parametrize("arguments", POSITIONS)
+def test_volatile_records_are_compared_by_their_key(api, client, arguments):
+    def records_at(request):
+        records = RECORDS if request == 1 else RECORDS[1:]
+        return [it | {"served": request} for it in records]
+
+    contract = "Contract: Item\n  id  int64\n  served  int64\n"
+    client.write("contracts/item.contract", contract)
+    changing(api, client, arguments, records_at)
+    client.fails("page 1 changed", "`@key`")
+
+    client.write("contracts/item.contract", f"{contract}  @key(id)\n")
+    changing(api, client, arguments, records_at)
+    assert [{"id": it["id"]} for it in client.records()] == RECORDS[1:]
+
+
+@pytest.mark.parametrize("arguments", POSITIONS)
+def test_records_that_keep_shifting_fail_unless_that_is_accepted(
+    api, client, arguments
+):
+    def records_at(request):
+        """Each download of three requests sees one deletion."""
+        return RECORDS[(request + 1) // 3 :]
+
+    changing(api, client, arguments, records_at)
+    client.fails("page 1 changed", "`recheck=false`")
     assert client.process.returncode == 4
+    assert len(api.requests) == 9
 
-    changing(api, changes)
-    client.define(url, f"{arguments}, total=none")
+    changing(api, client, f"{arguments}, recheck=false", records_at)
     assert client.records() == RECORDS[:3] + RECORDS[4:]
+    assert len(api.requests) == 3
 
 
 def test_the_latest_total_counts_for_a_cursor(api, client):
@@ -963,7 +1114,8 @@ def test_the_latest_total_counts_for_a_cursor(api, client):
     ("arguments", "fields", "sizes", "is_complete"),
     [
         (", total=total", {"total": 7}, [7], True),
-        ("", {"total": 7}, [4, 3], True),
+        (", total=total", {"total": 7}, [4, 3], True),
+        ("", {"total": 7}, [4, 3], False),
         ("", {"total_count": 6}, [3, 3], False),
         ("", {"total_count": 7}, [7], False),
         (', total="hits.value"', {"hits": {"value": 7, "relation": "gte"}}, [7], False),

@@ -11,8 +11,8 @@ use runi_model::ir::{
     is_credential,
 };
 
-pub(super) const ARGUMENTS: [&str; 7] = [
-    "headers", "next", "cursor", "page", "offset", "more", "total",
+pub(super) const ARGUMENTS: [&str; 8] = [
+    "headers", "next", "cursor", "page", "offset", "more", "total", "recheck",
 ];
 
 const MORE_HELP: &str = "write `none`, or the keys that lead to a flag, such as \
@@ -60,6 +60,7 @@ impl EndpointArguments<'_, '_> {
             pagination: self.pagination(&location.format),
             more: self.page_hint("more", MORE_HELP, more_flag),
             total: self.page_hint("total", TOTAL_HELP, root),
+            skips_recheck: !self.boolean("recheck", true),
         };
         self.check_credentials(&request, address);
         self.check_first_page(&request);
