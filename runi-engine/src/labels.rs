@@ -7,7 +7,7 @@
 use crate::error::EngineError;
 use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
-use runi_io::connector::{Connector, STATE_DIRECTORY, StateTarget, StoredState};
+use runi_io::connector::{Connector, STATE_DIRECTORY, StateStore, StateTarget, StoredState};
 use runi_io::dataset::{
     DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
     RowIntegrity, StoredColumn, ValidationRecord, WriterState,
@@ -376,15 +376,7 @@ impl FoundRows {
             return Ok(self.rows);
         };
 
-        Err(StorageError::External {
-            code: STATE_UNREADABLE.id,
-            category: ErrorCategory::Environment,
-            message: format!(
-                "the privacy labels of `{}` are unknown: {denial}; give the reader access to the \
-                 state of this dataset",
-                location.path
-            ),
-        })
+        Err(state_denied(&location.path, &denial))
     }
 
     /// Like [`DatasetRead::rows`], but keeps a lost state or a denial for later. Returns `None` if
@@ -425,6 +417,18 @@ impl FoundRows {
         }
         self.denial = Some(error);
         Ok(None)
+    }
+}
+
+/// The error for a reader who may not read the state of the dataset at `path`.
+fn state_denied(path: &str, denial: &StorageError) -> StorageError {
+    StorageError::External {
+        code: STATE_UNREADABLE.id,
+        category: ErrorCategory::Environment,
+        message: format!(
+            "the privacy labels of `{path}` are unknown: {denial}; give the reader access to the \
+             state of this dataset"
+        ),
     }
 }
 
@@ -747,18 +751,29 @@ fn enclosing_remote_table(
     let directories = parents(literal_prefix(&source.path)).rev();
 
     for directory in directories.take_while(|it| is_bucket(it)) {
-        if has_objects_below(&format!("{directory}/{DELTA_LOG}"), source, options)? {
+        if has_remote_log(directory, source, options)? {
             return Ok(Some(directory.to_owned()));
         }
     }
     Ok(None)
 }
 
-/// Whether the connector of a `source` in an object store lists any object below `prefix`.
-fn has_objects_below(
+/// Whether `directory`, in the object store of `source`, has a Delta log.
+fn has_remote_log(
+    directory: &str,
+    source: &DataLocation,
+    options: &RunOptions,
+) -> Result<bool, StorageError> {
+    let log = format!("{directory}/{DELTA_LOG}");
+    probe_store(&log, source, options, |store, log| store.is_delta_log(log))
+}
+
+/// Calls `probe` for a `prefix` in the object store of `source`.
+fn probe_store(
     prefix: &str,
     source: &DataLocation,
     options: &RunOptions,
+    probe: impl FnOnce(&dyn StateStore, &StateTarget<'_>) -> Result<bool, StorageError>,
 ) -> Result<bool, StorageError> {
     let location = source.with_template(Some(prefix));
     let connector = options.connectors.get(&location).ok();
@@ -766,10 +781,11 @@ fn has_objects_below(
         return Ok(false);
     };
 
-    store.has_objects_below(&StateTarget {
+    let target = StateTarget {
         root: &options.root,
         location: &location,
-    })
+    };
+    probe(store, &target)
 }
 
 /// The real paths of the Delta tables that contain the `directories`.
@@ -839,8 +855,7 @@ impl DatasetRead<'_> {
     fn has_delta_log(&self) -> Result<bool, StorageError> {
         let (path, options) = (&self.location.path, self.search.options);
         if is_bucket(path) {
-            let log = format!("{}/{DELTA_LOG}", trim_path(path));
-            return has_objects_below(&log, &self.source, options);
+            return has_remote_log(trim_path(path), &self.source, options);
         }
         Ok(options.root.join(path).join(DELTA_LOG).is_dir())
     }
@@ -850,7 +865,10 @@ impl DatasetRead<'_> {
         let (path, options) = (&self.location.path, self.search.options);
         if is_bucket(path) {
             let states = format!("{path}/{DELTA_LOG}/{STATE_DIRECTORY}");
-            return has_objects_below(&states, &self.source, options).is_ok_and(|exists| !exists);
+            let has_states = probe_store(&states, &self.source, options, |store, states| {
+                store.has_objects_below(states)
+            });
+            return has_states.is_ok_and(|exists| !exists);
         }
 
         let log = options.root.join(path).join(DELTA_LOG);
@@ -870,6 +888,7 @@ impl DatasetRead<'_> {
             })),
             // Another tool's table has no labels, even if Runi cannot read its log.
             Err(_) if self.has_foreign_log() => Ok(false),
+            Err(error) if is_denial(&error) => Err(state_denied(&self.location.path, &error)),
             Err(error) => Err(error),
         }
     }

@@ -1,8 +1,10 @@
 //! Explains object store errors, whose HTTP status the library only exposes as text.
 
 use super::transport::HasNextPage;
+use object_store::client::HttpError;
 use runi_io::{RETRY_HINT, ServiceFailure};
 use runi_model::error::with_causes;
+use std::error::Error;
 use std::io::{self, ErrorKind};
 
 const LOGIN: &str = "check that its credentials, such as `AWS_ACCESS_KEY_ID`, have not expired \
@@ -21,12 +23,10 @@ pub(super) fn to_io_error(error: object_store::Error) -> io::Error {
     }
 }
 
-/// Whether a store has refused a listing without calling it a denial. Azure hides a container from
-/// anonymous readers of its public blobs, and some gateways only serve objects.
-pub(super) fn refuses_listing(error: &object_store::Error) -> bool {
-    let text = with_causes(error);
-    text.split_once("status code: ")
-        .is_some_and(|(_, status)| status.starts_with("404") || status.starts_with("405"))
+/// Whether a request has failed without a response.
+pub(super) fn is_unreachable(error: &object_store::Error) -> bool {
+    std::iter::successors(error.source(), |&cause| cause.source())
+        .any(|cause| cause.is::<HttpError>())
 }
 
 /// Explains why a client cannot be built. The library quotes the settings that it rejects, which

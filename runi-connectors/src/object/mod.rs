@@ -207,6 +207,12 @@ impl StateStore for ObjectStoreConnector {
         let (store, prefix) = self.stores.get(address)?;
         read::has_objects_below(store, prefix).map_err(StorageError::io("read", address))
     }
+
+    fn is_delta_log(&self, target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        let address = target.location.path.as_str();
+        let (store, log) = self.stores.get(address)?;
+        read::is_delta_log(store, log).map_err(StorageError::io("read", address))
+    }
 }
 
 /// The part of an address after the bucket.

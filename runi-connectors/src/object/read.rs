@@ -1,6 +1,6 @@
 //! Finds objects.
 
-use super::errors::refuses_listing;
+use super::errors::is_unreachable;
 use super::parts::ObjectContent;
 use super::{ObjectStores, wait};
 use futures::TryStreamExt;
@@ -21,6 +21,10 @@ use std::time::{Duration, SystemTime};
 /// The clock of a store can be behind, and S3 reports when a large upload started, not when it
 /// ended.
 const TOLERANCE: Duration = Duration::from_secs(600);
+
+/// A Delta log has at least one of these files, because its first entry only expires after a
+/// checkpoint.
+const KNOWN_LOG_FILES: [&str; 2] = ["00000000000000000000.json", "_last_checkpoint"];
 
 #[derive(Debug)]
 struct TableObject {
@@ -181,31 +185,48 @@ fn table_of_log_file(object: &Path) -> Option<String> {
 /// Looks for a Delta log in a directory above the prefix of a source.
 fn has_delta_log(store: Arc<dyn ObjectStore>, directory: &str) -> io::Result<bool> {
     let log = Path::parse(format!("{directory}/{DELTA_LOG}")).map_err(io::Error::other)?;
-    has_objects_below(store, log)
+    is_delta_log(store, log)
 }
 
-/// Whether any object is below `prefix`. `false` if the user may not list it.
-pub(super) fn has_objects_below(store: Arc<dyn ObjectStore>, prefix: Path) -> io::Result<bool> {
-    let first = wait(async move {
-        match store.list(Some(&prefix)).try_next().await {
-            Err(error) if refuses_listing(&error) => Ok(None),
-            first => first,
+/// Whether a Delta log exists at `log`. `false` if the user may neither list nor read it.
+pub(super) fn is_delta_log(store: Arc<dyn ObjectStore>, log: Path) -> io::Result<bool> {
+    let found = wait(async move {
+        let first = store.list(Some(&log)).try_next().await;
+        match first {
+            Ok(first) => Ok(first.is_some()),
+            Err(error) if is_unreachable(&error) => Err(error),
+            // Stores refuse listings with various statuses, which the library does not expose.
+            Err(_) => has_known_log_file(store, log).await,
         }
     });
 
-    match first {
-        Ok(first) => Ok(first.is_some()),
-        // The credentials may be limited to the prefix of the source.
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound
-            ) =>
-        {
-            Ok(false)
-        }
-        Err(error) => Err(error),
+    match found {
+        // The credentials are missing or have expired, which the source itself reports.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
+        found => found,
     }
+}
+
+/// Looks for a Delta log without the permission to list it.
+async fn has_known_log_file(store: Arc<dyn ObjectStore>, log: Path) -> object_store::Result<bool> {
+    use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+
+    for name in KNOWN_LOG_FILES {
+        let file = Path::parse(format!("{log}/{name}"))?;
+        match store.head(&file).await {
+            Ok(_) => return Ok(true),
+            // S3 denies a request for a missing object if the user may not list the bucket.
+            Err(NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
+/// Whether any object is below `prefix`.
+pub(super) fn has_objects_below(store: Arc<dyn ObjectStore>, prefix: Path) -> io::Result<bool> {
+    let first = wait(async move { store.list(Some(&prefix)).try_next().await })?;
+    Ok(first.is_some())
 }
 
 impl Blob for TableObject {

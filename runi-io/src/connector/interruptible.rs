@@ -116,4 +116,8 @@ impl StateStore for InterruptibleStore {
     fn has_objects_below(&self, target: &StateTarget<'_>) -> Result<bool, StorageError> {
         self.read(target, |store, target| store.has_objects_below(target))
     }
+
+    fn is_delta_log(&self, target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        self.read(target, |store, target| store.is_delta_log(target))
+    }
 }

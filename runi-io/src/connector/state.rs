@@ -112,11 +112,20 @@ pub trait StateStore: Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether an object store has any object below the path of `target`. `false` if the user may
-    /// not list them, and for other kinds of storage.
+    /// Whether an object store has a Delta log at the path of `target`. `false` if the user may
+    /// neither list nor read it, and for other kinds of storage.
     ///
     /// # Errors
     /// When the store cannot be reached.
+    fn is_delta_log(&self, _target: &StateTarget<'_>) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
+    /// Whether an object store has any object below the path of `target`. `false` for other kinds
+    /// of storage.
+    ///
+    /// # Errors
+    /// When the objects cannot be listed.
     fn has_objects_below(&self, _target: &StateTarget<'_>) -> Result<bool, StorageError> {
         Ok(false)
     }

@@ -98,6 +98,44 @@ def test_a_data_file_is_read_only_if_its_table_has_no_labels(
             assert workspace.read("public.csv") == "email\nann@example.com\n"
 
 
+@pytest.mark.parametrize(
+    ("status", "code"), [(403, "E0868"), (404, "E0801"), (405, "E0801")]
+)
+def test_a_reader_who_cannot_list_does_not_bypass_labels(
+    runi, s3, tmp_path, status, code
+):
+    endpoint = urllib.parse.urlparse(s3.endpoint)
+    proxy = Proxy(Request, (endpoint.hostname, endpoint.port))
+    settings = s3.settings | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}"}
+    workspace = Workspace(runi, tmp_path, files(COPY), settings)
+    workspace.write(
+        "contracts/row.contract",
+        "Contract: Row\n  email  string  @pii(email) @access(support)\n\n"
+        "Contract: Open\n  email  string\n",
+    )
+    workspace.write("in.csv", "email\nann@example.com\n")
+    workspace.run("run")
+
+    [key] = [key for key in s3.keys("people/") if key.endswith(".parquet")]
+    s3.put("plain/one.parquet", s3.get(key))
+
+    def refuse_listings(request):
+        if "list-type=2" in request.path:
+            return request.refuse(status, "AccessDenied", "Access Denied")
+        return None
+
+    with proxy.following(refuse_listings):
+        in_table = EXPORT.format(path=key.removeprefix("people/"))
+        workspace.write("features/load.dsl", in_table)
+        assert code in workspace.run("run", exit=4)
+        assert not (tmp_path / "public.csv").exists()
+
+        outside = EXPORT.replace("people/", "plain/").format(path="one.parquet")
+        workspace.write("features/load.dsl", outside)
+        workspace.run("run")
+        assert workspace.read("public.csv") == "email\nann@example.com\n"
+
+
 def test_days_survive_foreign_maintenance_and_restores(runi, tmp_path):
     workspace, out = Workspace(runi, tmp_path, files(DAYS)), tmp_path / "out"
 

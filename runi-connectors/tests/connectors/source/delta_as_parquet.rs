@@ -105,16 +105,42 @@ fn in_an_object_store() {
 }
 
 #[test]
-fn a_store_that_refuses_listings_shows_no_log() {
-    let location = DataLocation::new("s3://bucket/t/_delta_log", StorageFormat::parquet());
-    let target = StateTarget {
-        root: Path::new("."),
-        location: &location,
-    };
+fn a_log_is_found_in_a_store_that_refuses_listings() {
+    const READABLE: [&str; 2] = [
+        "/bucket/new/_delta_log/00000000000000000000.json",
+        "/bucket/old/_delta_log/_last_checkpoint",
+    ];
 
-    for status in ["403 Forbidden", "404 Not Found", "405 Method Not Allowed"] {
-        let connectors = connectors_for(move |_| format!("HTTP/1.0 {status}\r\n\r\n"));
-        let store = connectors.get(&location).unwrap().state().unwrap();
-        assert!(!store.has_objects_below(&target).unwrap(), "{status}");
+    for (listing, missing) in [
+        ("401 Unauthorized", "401 Unauthorized"),
+        ("403 Forbidden", "403 Forbidden"),
+        ("404 Not Found", "404 Not Found"),
+        ("405 Method Not Allowed", "404 Not Found"),
+    ] {
+        let connectors = connectors_for(move |target| {
+            let status = if target.contains("list-type=2") {
+                listing
+            } else if READABLE.contains(&target) {
+                "200 OK"
+            } else {
+                missing
+            };
+            format!("HTTP/1.0 {status}\r\nContent-Length: 0\r\n\r\n")
+        });
+
+        for (directory, is_table) in [("new", true), ("old", true), ("files", false)] {
+            let log = format!("s3://bucket/{directory}/_delta_log");
+            let location = DataLocation::new(log, StorageFormat::parquet());
+            let target = StateTarget {
+                root: Path::new("."),
+                location: &location,
+            };
+            let store = connectors.get(&location).unwrap().state().unwrap();
+
+            let found = store.is_delta_log(&target).unwrap();
+            assert_eq!(found, is_table, "{listing}: {directory}");
+            // A refused listing must not pass for an empty one.
+            assert!(store.has_objects_below(&target).is_err(), "{listing}");
+        }
     }
 }
