@@ -77,6 +77,7 @@ pub(crate) fn sink(
         upstream_masks: BTreeMap::new(),
         retractions: Vec::new(),
         duplicates_from: None,
+        filter_fields: Vec::new(),
         has_inferred_contract: false,
         partition: Vec::new(),
         deletion_vectors: false,

@@ -2,12 +2,12 @@
 //! of a range of versions as net changes.
 //!
 //! Each commit adds and removes rows: in its change files if it has any, and otherwise as whole data
-//! files. Equal rows cancel out, so a key has at most one added row, and the order does not matter.
+//! files. Equal rows cancel out, so the order of the commits does not matter.
 
 use super::error::HistoryGap;
 use super::read::{ActiveFile, TableFiles};
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::compute::cast;
+use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
+use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::error::ArrowError;
 use arrow::row::{OwnedRow, RowConverter, SortField};
@@ -16,8 +16,9 @@ use rayon::prelude::*;
 use roaring::RoaringTreemap;
 use runi_formats::parquet::{ColumnMapping, ParquetFile, ParquetReader, read_table_footers};
 use runi_formats::typed::{BatchLayout, SourceFields};
-use runi_io::source::{ReadOptions, SourceReader, SourceSpec};
+use runi_io::source::{OrderedSinks, RankingFields, ReadOptions, SourceReader, SourceSpec};
 use runi_io::{StorageError, canonical};
+use runi_model::contract::{DuplicatePolicy, OnFail, UniqueKey};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -49,6 +50,15 @@ impl ChangedFile {
         Self {
             file,
             kind: FileChange::Current,
+            version,
+        }
+    }
+
+    /// A file that was appended in this `version` or before.
+    pub(super) fn added(file: ActiveFile, version: u64) -> Self {
+        Self {
+            file,
+            kind: FileChange::Added,
             version,
         }
     }
@@ -136,11 +146,31 @@ struct RowChange {
     is_added: bool,
 }
 
+fn ordered_sinks<'a>(spec: &SourceSpec<'a>) -> Option<&'a OrderedSinks> {
+    spec.read_before?.ordered_sinks.get(spec.name)
+}
+
+/// The key of the source's contract, if it passes on only the last row of each value.
+fn keep_last_key<'a>(spec: &SourceSpec<'a>) -> Option<&'a UniqueKey> {
+    let contract = spec.contract?;
+    contract.primary_key().filter(|key| {
+        key.duplicates == DuplicatePolicy::KeepLast
+            && key.on_fail.unwrap_or(contract.on_fail) != OnFail::Warn
+    })
+}
+
+/// Whether an appended row must come with the other rows of its key. A replica does not compare it
+/// with the stored row, so the contracts have to choose between them, as they do in a full run.
+pub(super) fn looks_up_appends(spec: &SourceSpec<'_>) -> bool {
+    let last_row_wins = keep_last_key(spec).is_some_and(|key| key.order.is_none());
+    !last_row_wins && ordered_sinks(spec).is_some_and(|sinks| sinks.has_replica)
+}
+
 /// The files with the net changes. A file with added and deleted rows appears twice.
 ///
 /// # Errors
-/// When a file is missing or damaged, a changed key has several rows or a lower ordering value, or
-/// rows were deleted and the source has no `deleted=`.
+/// When a file is missing or damaged, a changed key has several rows, rows were deleted and the
+/// source has no `deleted=`, or a sink would need other rows to apply a change.
 pub(super) fn net_changes(
     table: &TableFiles<'_>,
     fields: &SourceFields,
@@ -190,9 +220,21 @@ pub(super) fn net_changes(
     // A table may keep several versions of a key. If one of them is removed, the other one counts.
     let removed = net.iter().filter(|change| !change.is_added);
     let removed_keys: HashSet<u128> = removed.map(|change| change.key).collect();
-    let survivors = hasher.current_rows(changed, &removed_keys)?;
-    net.retain(|change| !(change.is_added && removed_keys.contains(&change.key)));
-    net.extend(&survivors);
+    let mut appended = net.clone();
+    let needs_lookup = looks_up_appends(spec);
+    appended.retain(|change| needs_lookup && !removed_keys.contains(&change.key));
+
+    let mut keys = removed_keys.clone();
+    keys.extend(appended.iter().map(|change| change.key));
+    let current = hasher.current_rows(changed, &keys)?;
+    let (survivors, candidates): (Vec<&RowChange>, Vec<&RowChange>) = current
+        .iter()
+        .partition(|row| removed_keys.contains(&row.key));
+    check_unique(table, &survivors)?;
+
+    net.retain(|change| !(change.is_added && keys.contains(&change.key)));
+    net.extend(survivors.iter().copied());
+    net.extend(without_outranked(&hasher, changed, candidates, &appended)?);
 
     // A merge replaces the old version of an updated row by itself.
     let added = net.iter().filter(|change| change.is_added);
@@ -214,9 +256,9 @@ pub(super) fn net_changes(
         ));
     }
 
-    let mut replacements = net.clone();
-    replacements.retain(|change| removed_keys.contains(&change.key));
-    check_order(&hasher, fields, schema, changed, &superseded, &replacements)?;
+    if let Some(ranking) = ordered_sinks(spec).and_then(|sinks| sinks.ranking.as_ref()) {
+        check_ranking(&hasher, changed, ranking, &superseded, &survivors)?;
+    }
 
     net.sort_unstable_by_key(|change| (change.file, change.is_added, change.row));
     let groups = net.chunk_by(|a, b| (a.file, a.is_added) == (b.file, b.is_added));
@@ -225,48 +267,104 @@ pub(super) fn net_changes(
         .collect())
 }
 
-/// Fails if a sink with `order=` would take one of the `replacements` for a late row, and keep the
-/// `superseded` row of its key, which the table no longer has.
-fn check_order(
+fn check_unique(table: &TableFiles<'_>, rows: &[&RowChange]) -> Result<(), StorageError> {
+    let mut seen = HashSet::new();
+    if rows.iter().all(|row| seen.insert(row.key)) {
+        return Ok(());
+    }
+
+    Err(table.spec.bad_input(
+        table.display_name,
+        "has several rows with a key whose rows have changed, so the latest one is unknown; \
+         remove the duplicates, or reload with `--full-refresh`",
+    ))
+}
+
+/// Drops the `candidates` that lose to each `appended` row of their key, whichever of these is valid.
+/// The contract would quarantine them again whenever their key gets a new version.
+fn without_outranked<'r>(
     hasher: &RowHasher<'_>,
-    fields: &SourceFields,
-    schema: &Schema,
     changed: &[ChangedFile],
+    candidates: Vec<&'r RowChange>,
+    appended: &[&RowChange],
+) -> Result<Vec<&'r RowChange>, StorageError> {
+    let order = keep_last_key(hasher.table.spec).and_then(|key| key.order.as_deref());
+    let has_older_rows = candidates.len() > appended.len();
+    let Some(order) = order.filter(|name| has_older_rows && hasher.column(name).is_some()) else {
+        return Ok(candidates);
+    };
+
+    let mut lowest: HashMap<u128, OwnedRow> = HashMap::new();
+    for (change, value) in hasher.ordering_values(changed, appended, order)? {
+        if lowest.get(&change.key).is_none_or(|known| value < *known) {
+            lowest.insert(change.key, value);
+        }
+    }
+
+    let mut values = hasher.ordering_values(changed, &candidates, order)?;
+    values.retain(|(row, value)| lowest.get(&row.key).is_none_or(|lowest| value >= lowest));
+    Ok(values.into_iter().map(|(row, _)| row).collect())
+}
+
+/// Fails unless each `superseded` row has one of the `replacements`, which competes for the same key
+/// of a sink and ranks at least as high. Otherwise, the next best row may win, which the sink lacks.
+fn check_ranking(
+    hasher: &RowHasher<'_>,
+    changed: &[ChangedFile],
+    ranking: &RankingFields,
     superseded: &[&RowChange],
     replacements: &[&RowChange],
 ) -> Result<(), StorageError> {
-    let spec = hasher.table.spec;
-    let Some(read_before) = spec.read_before else {
-        return Ok(());
+    let reject = |change: String| {
+        hasher.table.spec.bad_input(
+            hasher.table.display_name,
+            format!(
+                "has {change}, but several rows may compete for a key of a sink with `order=`, so \
+                 the new winner is unknown; reload with `--full-refresh`. If each key of the sink \
+                 has only one source row, also remove `duplicates=` and `order=` from the `@key` \
+                 of the source and of the sink; otherwise, replicate the table, and compute the \
+                 sink from the whole replica"
+            ),
+        )
     };
 
-    for (field, name) in fields.schema.fields().iter().zip(&fields.columns) {
-        let mut ordering = read_before.ordering_fields.iter();
-        let is_ordering = ordering.any(|it| it.view == spec.name && it.column == *field.name());
-        let column = name.as_ref().and_then(|name| schema.fields().find(name));
-        let Some((_, column)) = column.filter(|_| is_ordering) else {
-            continue;
-        };
+    let replaced: HashSet<u128> = replacements.iter().map(|row| row.key).collect();
+    if superseded.iter().any(|row| !replaced.contains(&row.key)) {
+        return Err(reject("a deleted row".to_owned()));
+    }
 
-        let column = untyped_fields(hasher.table, &Schema::new(vec![Arc::clone(column)]))?;
-        let before = hasher.highest_values(changed, superseded, &column, field)?;
-        let after = hasher.highest_values(changed, replacements, &column, field)?;
+    for name in &ranking.fixed {
+        let before = hasher.value_hashes(changed, superseded, name)?;
+        let after = hasher.value_hashes(changed, replacements, name)?;
+        if any_update(&before, &after, |old, new| new != old) {
+            return Err(reject(format!("a row whose `{name}` has changed")));
+        }
+    }
 
-        let mut values = after.iter();
-        if values.any(|(key, new)| before.get(key).is_some_and(|old| new < old)) {
-            return Err(spec.bad_input(
-                hasher.table.display_name,
-                format!(
-                    "has a row whose `{}` has decreased, so a sink that orders by it would keep \
-                     the old row; reload with `--full-refresh`. If the table has one row for each \
-                     key, also remove `duplicates=` and `order=` from the `@key` of the source and \
-                     of the sink",
-                    field.name()
-                ),
-            ));
+    for name in &ranking.rising {
+        let before = hasher.ordering_values(changed, superseded, name)?;
+        let after = hasher.ordering_values(changed, replacements, name)?;
+        if any_update(&before, &after, |old, new| new < old) {
+            return Err(reject(format!("a row whose `{name}` has decreased")));
         }
     }
     Ok(())
+}
+
+/// Whether `test` is true for a value `before` and the value `after` that has the same key.
+fn any_update<T>(
+    before: &[(&RowChange, T)],
+    after: &[(&RowChange, T)],
+    test: impl Fn(&T, &T) -> bool,
+) -> bool {
+    let after: HashMap<u128, &T> = after.iter().map(|(row, new)| (row.key, new)).collect();
+    let mut before = before.iter();
+    before.any(|(row, old)| {
+        after
+            .get(&row.key)
+            .copied()
+            .is_some_and(|new| test(old, new))
+    })
 }
 
 /// `rows` are sorted, and have the same file and direction.
@@ -286,6 +384,8 @@ fn selected_rows(changed: &[ChangedFile], rows: &[&RowChange]) -> Option<ActiveF
 
 struct RowHasher<'a> {
     table: &'a TableFiles<'a>,
+    fields: &'a SourceFields,
+    schema: &'a Schema,
     /// The columns that the source reads, with the types of the table.
     columns: SourceFields,
     /// The positions of the contract's key among them.
@@ -296,8 +396,8 @@ struct RowHasher<'a> {
 impl<'a> RowHasher<'a> {
     fn new(
         table: &'a TableFiles<'a>,
-        fields: &SourceFields,
-        schema: &Schema,
+        fields: &'a SourceFields,
+        schema: &'a Schema,
     ) -> Result<Self, StorageError> {
         let keys = table
             .spec
@@ -333,6 +433,8 @@ impl<'a> RowHasher<'a> {
             key_columns: untyped_fields(table, &Schema::new(key_columns))?,
             columns: untyped_fields(table, &Schema::new(columns))?,
             table,
+            fields,
+            schema,
             key,
         })
     }
@@ -410,62 +512,95 @@ impl<'a> RowHasher<'a> {
         let current = files.par_iter().enumerate();
         let current = current.filter(|(_, it)| it.kind == FileChange::Current && !keys.is_empty());
         let found: Result<Vec<Vec<RowChange>>, StorageError> = current.map(rows_of).collect();
-        let rows: Vec<RowChange> = found?.into_iter().flatten().collect();
-
-        let mut seen = HashSet::new();
-        if !rows.iter().all(|row| seen.insert(row.key)) {
-            return Err(self.table.spec.bad_input(
-                self.table.display_name,
-                "has several rows with a key whose rows have changed, so the latest one is unknown; \
-                 remove the duplicates, or reload with `--full-refresh`",
-            ));
-        }
-        Ok(rows)
+        Ok(found?.into_iter().flatten().collect())
     }
 
-    /// For each key of `rows`, the highest value of a single `column`. Values compare as in a sink:
-    /// with the type of the contract's `field`, and with null as the lowest.
-    fn highest_values(
+    /// The field of the contract with this name and its column of the table, if the source reads it.
+    fn column(&self, name: &str) -> Option<(&Field, &Field)> {
+        let fields = self.fields.schema.fields().iter();
+        let (field, column) = fields
+            .zip(&self.fields.columns)
+            .find(|(field, _)| field.name() == name)?;
+        let (_, column) = self.schema.fields().find(column.as_ref()?)?;
+        Some((field.as_ref(), column.as_ref()))
+    }
+
+    /// The values of a field, which compare as in a sink: with the type of the contract, and with
+    /// null as the lowest. Empty if the table has no such column.
+    fn ordering_values<'r>(
         &self,
         files: &[ChangedFile],
-        rows: &[&RowChange],
-        column: &SourceFields,
-        field: &Field,
-    ) -> Result<HashMap<u128, OwnedRow>, StorageError> {
+        rows: &[&'r RowChange],
+        name: &str,
+    ) -> Result<Vec<(&'r RowChange, OwnedRow)>, StorageError> {
+        let Some((field, column)) = self.column(name) else {
+            return Ok(Vec::new());
+        };
+
         let incomparable = |_: ArrowError| {
-            let message = format!("has values of `{}` that cannot be compared", field.name());
+            let message = format!("has values of `{name}` that cannot be compared");
             self.table.spec.bad_input(self.table.display_name, message)
         };
         let sort_field = SortField::new(field.data_type().clone());
         let converter = RowConverter::new(vec![sort_field]).map_err(incomparable)?;
 
+        self.values(files, rows, column, |values| {
+            let typed = cast(values, field.data_type()).map_err(incomparable)?;
+            let converted = converter.convert_columns(&[typed]).map_err(incomparable)?;
+            Ok(converted.iter().map(|value| value.owned()).collect())
+        })
+    }
+
+    /// The hashes of the values of a field. Empty if the table has no such column.
+    fn value_hashes<'r>(
+        &self,
+        files: &[ChangedFile],
+        rows: &[&'r RowChange],
+        name: &str,
+    ) -> Result<Vec<(&'r RowChange, u128)>, StorageError> {
+        let Some((_, column)) = self.column(name) else {
+            return Ok(Vec::new());
+        };
+        self.values(files, rows, column, |values| {
+            hash_rows(std::iter::once(values))
+        })
+    }
+
+    /// Reads one `column` of the `rows`, and pairs each row with its converted value.
+    fn values<'r, T>(
+        &self,
+        files: &[ChangedFile],
+        rows: &[&'r RowChange],
+        column: &Field,
+        convert: impl Fn(&ArrayRef) -> Result<Vec<T>, StorageError>,
+    ) -> Result<Vec<(&'r RowChange, T)>, StorageError> {
+        let fields = untyped_fields(self.table, &Schema::new(vec![column.clone()]))?;
         let mut rows = rows.to_vec();
         rows.sort_unstable_by_key(|change| (change.file, change.row));
 
-        let mut highest: HashMap<u128, OwnedRow> = HashMap::new();
+        let mut found = Vec::new();
         for of_file in rows.chunk_by(|a, b| a.file == b.file) {
             let Some(changed) = of_file.first().and_then(|it| files.get(it.file)) else {
                 continue;
             };
 
-            let mut pending = of_file.iter().peekable();
-            let mut position = 0_u64;
-            self.scan(&changed.file, column, self.table.mapping, |batch| {
-                let typed = cast(batch.column(0), field.data_type()).map_err(incomparable)?;
-                let values = converter.convert_columns(&[typed]).map_err(incomparable)?;
+            let (mut pending, mut start) = (of_file, 0_u64);
+            self.scan(&changed.file, &fields, self.table.mapping, |batch| {
+                let end = start + batch.num_rows() as u64;
+                let (selected, later) =
+                    pending.split_at(pending.partition_point(|it| it.row < end));
 
-                for value in &values {
-                    if let Some(change) = pending.next_if(|it| it.row == position)
-                        && highest.get(&change.key).is_none_or(|it| it.row() < value)
-                    {
-                        highest.insert(change.key, value.owned());
-                    }
-                    position += 1;
-                }
+                let indices =
+                    UInt64Array::from_iter_values(selected.iter().map(|it| it.row - start));
+                let values = take(batch.column(0), &indices, None)
+                    .map_err(StorageError::context("cannot read the changed rows"))?;
+                found.extend(selected.iter().copied().zip(convert(&values)?));
+
+                (pending, start) = (later, end);
                 Ok(())
             })?;
         }
-        Ok(highest)
+        Ok(found)
     }
 
     /// For each row of a change file, whether it was added.

@@ -1,8 +1,8 @@
 //! Protects the data that other tools and other sinks have written to a table.
 //!
-//! A load may lose the stored values of a field that it omits only if its own writer has written that
-//! field before. Table properties record this, so that they change together with the schema, and
-//! survive the loss of the state.
+//! A load may lose the stored values of a field that it omits only if they are its own: its writer has
+//! written that field before, and no other writer can have written these values. Table properties
+//! record this, so that they change together with the schema, and survive the loss of the state.
 
 use super::DeltaSinkTable;
 use super::cache::TableSnapshot;
@@ -70,8 +70,8 @@ impl DeltaSinkTable {
         Ok(kept)
     }
 
-    /// The fields that must be null in each row that the load removes, because it neither writes,
-    /// keeps nor owns them.
+    /// The fields that must be null in each row that the load removes, because it neither writes nor
+    /// keeps them, and their values may be those of another writer.
     pub(super) fn protected_fields(
         &self,
         config: &TableConfiguration,
@@ -213,15 +213,22 @@ impl DeltaSinkTable {
         names
     }
 
-    /// The outermost fields of the table that the sink neither writes nor owns.
+    /// The outermost fields of the table that the sink omits, and that it does not own alone.
     fn omitted_foreign(&self, config: &TableConfiguration) -> Vec<FieldPath> {
         let (owners, names) = (field_owners(config), self.owner_names());
         let own = names.iter().filter_map(|name| owners.get(name));
         let own: BTreeSet<FieldPath> = own.flatten().cloned().collect();
         let written = field_paths(&self.schema);
 
+        // An append only removes its own rows, and a row that another sink has updated is no longer
+        // one of them. Any other mode may match the rows of all owners.
+        let removes_only_own_rows = self.mode == WriteMode::Append;
+        let is_discardable = |path: &FieldPath| {
+            own.contains(path) && (removes_only_own_rows || count_writers(&owners, path) <= 1)
+        };
+
         let mut omitted = field_paths(&config.logical_schema());
-        omitted.retain(|path| !written.contains(path) && !own.contains(path));
+        omitted.retain(|path| !written.contains(path) && !is_discardable(path));
 
         let is_outermost = |path: &&FieldPath| {
             path.split_last()
@@ -272,6 +279,14 @@ fn field_owners(config: &TableConfiguration) -> FieldOwners {
     record
         .and_then(|record| serde_json::from_str(record).ok())
         .unwrap_or_default()
+}
+
+/// How many writers own a field. The last overwrite counts once, although it has two names.
+fn count_writers(owners: &FieldOwners, path: &FieldPath) -> usize {
+    owners
+        .iter()
+        .filter(|(name, fields)| name.as_str() != ALL_OVERWRITES && fields.contains(path))
+        .count()
 }
 
 fn with_owners(metadata: Metadata, owners: &FieldOwners) -> DeltaResult<Metadata> {

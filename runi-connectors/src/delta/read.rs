@@ -2,7 +2,7 @@
 //! Parquet files.
 
 use super::cache::TableCache;
-use super::change_feed::{ChangedFile, ChangedRows, changed_files, net_changes};
+use super::change_feed::{ChangedFile, ChangedRows, changed_files, looks_up_appends, net_changes};
 use super::deletion_vector::{ReadError, read_vector};
 use super::error::{HistoryGap, UnavailableVersion};
 use super::file_statistics::FileStatistics;
@@ -53,7 +53,7 @@ struct DeltaLogSnapshot {
     mapping: ColumnMapping,
     /// Why the log cannot tell which rows are new. `None` if it can, or if all rows are wanted.
     history_gap: Option<HistoryGap>,
-    /// If rows were updated or deleted since the checkpoint, the changes replace `files`.
+    /// The changes of a change data feed since the checkpoint. If there are any, they replace `files`.
     changes: Vec<ChangedFile>,
 }
 
@@ -851,10 +851,17 @@ async fn read_log(
     let reads_changes =
         protocol::has_change_feed(config) && spec.read_before.is_some_and(|it| it.only_merges);
     let has_sinks_ahead = spec.read_before.is_some_and(|it| it.sinks_ahead > 0);
+    if let Some(read_before) = spec.read_before {
+        read_before.set_feed(spec.name, reads_changes);
+    }
 
     let (mut new, mut changes, mut history_gap) = (None, Vec::new(), None);
     if let Some((since, ended)) = spec.read_before.and_then(|it| it.version(spec.name)) {
         match new_files(&table, since, ended).await? {
+            Ok(files) if reads_changes && looks_up_appends(spec) => {
+                let added = |file| ChangedFile::added(file, state.version());
+                (new, changes) = (Some(Vec::new()), files.into_iter().map(added).collect());
+            }
             Ok(files) => new = Some(files),
             Err(HistoryGap::RowsChanged(_)) if reads_changes => {
                 match changes_after(&table, since, has_sinks_ahead).await? {
@@ -871,22 +878,29 @@ async fn read_log(
         let files = state.log_data();
         let file = |file: LogicalFileView| {
             let statistics = if with_statistics { file.stats() } else { None };
-            ActiveFile::new(
+            let active = ActiveFile::new(
                 file.path().into_owned(),
                 file.size(),
                 file.partition_values_map(),
                 statistics,
                 file.deletion_vector_descriptor(),
-            )
+            );
+            (file.modification_time(), active)
         };
-        files.iter().map(file).collect()
+
+        // Of two rows that a feed delivers with the same key and ordering value, the later one wins.
+        let mut files: Vec<(i64, ActiveFile)> = files.iter().map(file).collect();
+        files.sort_by(|(a_time, a), (b_time, b)| (a_time, &a.path).cmp(&(b_time, &b.path)));
+        files.into_iter().map(|(_, file)| file).collect()
     };
     if !changes.is_empty() {
         let current = all().into_iter();
         changes.extend(current.map(|file| ChangedFile::current(file, state.version())));
     }
     let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    if !reads_changes {
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+    }
 
     let mapping = mapping::of_table(config);
     if mapping.mode != MappingMode::None {

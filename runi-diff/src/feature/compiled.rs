@@ -601,6 +601,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
         allow_new_writer: false,
         retractions: Vec::new(),
         duplicates_from: None,
+        filter_fields: Vec::new(),
         ..sink.clone()
     }
 }

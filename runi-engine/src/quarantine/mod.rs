@@ -75,6 +75,7 @@ pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
         upstream_masks: BTreeMap::new(),
         retractions: Vec::new(),
         duplicates_from: None,
+        filter_fields: Vec::new(),
         has_inferred_contract: false,
         contract: None,
         partition: Vec::new(),

@@ -11,9 +11,10 @@ use super::RunOptions;
 use super::context::RunContext;
 use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
+use super::ordered_feeds::ordered_sinks;
 use super::since::{
     IncrementalSource, NewRowFilter, OldRecords, ReadInputs, Redelivery, SinkKinds,
-    SourceCheckpoint, SourceSettings, ordering_fields,
+    SourceCheckpoint, SourceSettings,
 };
 use super::stream::StreamState;
 use crate::error::EngineError;
@@ -30,6 +31,7 @@ use runi_model::document::DocumentVersion;
 use runi_model::glob::literal_prefix;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, RunRecord};
+use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -465,7 +467,10 @@ impl ResumePoint {
             sinks.upserts || nodes.any(|node| matches!(node.kind, NodeKind::Query(_)));
         self.read.only_merges = sinks.only_merges;
         self.read.applies_deletes = sinks.applies_deletes;
-        self.read.ordering_fields = ordering_fields(pipeline);
+        self.read.ordered_sinks = sources
+            .keys()
+            .map(|name| (name.clone(), ordered_sinks(pipeline, datasets, name)))
+            .collect();
         self.read.sinks_ahead = self.ahead.len();
         self.read.on_rewrite = match (sinks.appends, self.accepts_gaps) {
             (false, _) => RewritePolicy::Reread,
@@ -809,6 +814,30 @@ pub(super) fn load_checkpoint(
         );
         checkpoint_error(&sink.name, &why)
     })
+}
+
+/// Names the input that a run skips if it resumes from a checkpoint. The values of cursors are left
+/// out, because they may be sensitive.
+pub(super) fn describe_skipped_input(pipeline: &Pipeline, stored: &StoredCheckpoint) -> String {
+    let sources: Vec<&String> = pipeline
+        .sources()
+        .filter(|(_, source)| source.reads_only_new())
+        .map(|(node, _)| &node.name)
+        .collect();
+    let input = if sources.is_empty() {
+        "the input up to its checkpoint".to_owned()
+    } else {
+        format!("the input of {} up to its checkpoint", quoted(sources))
+    };
+
+    let checkpoint = RunCheckpoint::decode(&stored.bytes).unwrap_or_default();
+    let files = checkpoint.added.files;
+    let shown = files.keys().find(|name| !ReadBefore::is_hidden(name));
+    match (shown, files.len().saturating_sub(1)) {
+        (None, _) => input,
+        (Some(file), 0) => format!("{input} (most recently `{file}`)"),
+        (Some(file), others) => format!("{input} (most recently `{file}` and {others} more)"),
+    }
 }
 
 /// The error for a sink whose checkpoint cannot be used. `why` ends with the next step.

@@ -3,6 +3,7 @@
 
 use super::RunOptions;
 use super::abandoned::reject_abandoned_sources;
+use super::checkpoint::describe_skipped_input;
 use super::dropped_columns::dropped_columns_notice;
 use super::identity::{hash, scenario_digest};
 use super::key_origin::key_origin;
@@ -126,6 +127,7 @@ pub(crate) fn dataset_spec_with_code(
         .contract
         .as_ref()
         .and_then(|binding| binding.contract.keys.first());
+    let mut other_sinks = pipeline.sinks.iter().filter(|it| it.name != sink.name);
 
     DatasetSpec {
         owner: DatasetOwner {
@@ -138,6 +140,7 @@ pub(crate) fn dataset_spec_with_code(
         former_writer: None,
         allows_new_writer: sink.allow_new_writer,
         accepts_gaps: options.stream.accepts_gaps,
+        has_other_appends: other_sinks.any(appends_valid_rows),
         scenarios: options.scenarios.clone(),
         code: code.with_variables,
         definition: code.definition,
@@ -307,6 +310,8 @@ struct SinkDataset {
     discarded: Vec<DiscardedCheckpoint>,
     /// Whether it has rows before the run.
     has_rows: bool,
+    /// Whether its state has loads of other scenarios.
+    has_other_writers: bool,
     /// The inputs of the last load, if the scenario builds on this output.
     counted_inputs: Option<Fingerprint>,
     /// The last load, if the sink appends the whole input of each batch.
@@ -393,7 +398,11 @@ impl Datasets {
         let has_state = |sink: &&SinkNode| pipeline.stream.is_none() || !sink.adds_files();
         if options.recorded {
             let code = code_fingerprint(pipeline);
-            for sink in pipeline.sinks.iter().filter(has_state) {
+            // `--adopt` applies to all sinks, so the errors that warn of duplicates come first.
+            let mut sinks: Vec<&SinkNode> = pipeline.sinks.iter().filter(has_state).collect();
+            sinks.sort_by_key(|sink| !appends_valid_rows(sink));
+
+            for sink in sinks {
                 let dataset =
                     SinkDataset::reconcile(pipeline, sink, options, keys, code, upstream_code)?;
                 by_sink.insert(sink.name.clone(), dataset);
@@ -512,6 +521,12 @@ impl Datasets {
     /// Whether the dataset of a sink has rows before the run.
     pub(super) fn has_rows(&self, sink: &str) -> bool {
         self.by_sink.get(sink).is_some_and(|it| it.has_rows)
+    }
+
+    /// Whether other scenarios have written to the dataset of a sink.
+    pub(super) fn has_other_writers(&self, sink: &SinkNode) -> bool {
+        let dataset = self.by_sink.get(&sink.name);
+        dataset.is_some_and(|dataset| dataset.has_other_writers)
     }
 
     /// Whether the table of a data sink has rows that stay unless the run delivers their keys.
@@ -779,7 +794,7 @@ impl SinkDataset {
             };
         }
 
-        let mut reconciled = match stored.reconcile(&spec) {
+        let mut reconciled = match reconcile_state(pipeline, &spec, &stored) {
             // Users may restore or edit a quarantine.
             Err(_) if is_quarantine => {
                 spec.resolution = Resolution::Adopt;
@@ -794,9 +809,10 @@ impl SinkDataset {
         spec.load = reconciled.load_id(&spec);
 
         // `--adopt --force` appends the batch instead.
-        if options.force {
-            let notices = &mut reconciled.notices;
-            notices.retain(|notice| *notice != StateNotice::LastBatchAssumed);
+        for notice in &mut reconciled.notices {
+            if options.force && *notice == StateNotice::LastBatchAssumed {
+                *notice = StateNotice::LastBatchRepeated;
+            }
         }
 
         let findings = if is_known && !is_quarantine {
@@ -826,6 +842,7 @@ impl SinkDataset {
             counted_inputs: last_load.filter(|_| is_read).and_then(|load| load.inputs),
             can_load_empty: can_load_empty(pipeline, sink, &spec, &stored, options),
             dropped_columns: state.and_then(|it| dropped_columns_notice(sink, &spec, it, options)),
+            has_other_writers: state.is_some_and(|it| has_other_writers(it, &spec)),
             spec,
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
             checkpoint: reconciled.writer.checkpoint,
@@ -834,6 +851,11 @@ impl SinkDataset {
             findings,
         })
     }
+}
+
+fn has_other_writers(state: &DatasetState, spec: &DatasetSpec) -> bool {
+    let own = spec.former_writer.as_ref().unwrap_or(&spec.writer);
+    state.writers.keys().any(|writer| writer != own)
 }
 
 impl Findings {
@@ -967,6 +989,18 @@ pub fn full_refresh_warning(pipeline: &Pipeline) -> Option<String> {
     })
 }
 
+/// Compares a sink with its state, including the checkpoint if the scenario resumes from it.
+fn reconcile_state(
+    pipeline: &Pipeline,
+    spec: &DatasetSpec,
+    stored: &StoredDataset,
+) -> Result<Reconciled, StateConflict> {
+    if !pipeline.has_checkpoints() {
+        return stored.reconcile(spec);
+    }
+    stored.reconcile_for_resume(spec, |it| describe_skipped_input(pipeline, it))
+}
+
 /// The state of a dataset that a sink overwrites, if the run needs its owner or its columns. An
 /// error is left for the commit to report.
 fn overwritten_state(
@@ -1063,7 +1097,11 @@ fn can_load_empty(
 
 /// Whether a sink would duplicate its rows if a rename made it a new writer.
 pub(super) fn rejects_new_writer(sink: &SinkNode) -> bool {
-    sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid && !sink.allow_new_writer
+    appends_valid_rows(sink) && !sink.allow_new_writer
+}
+
+fn appends_valid_rows(sink: &SinkNode) -> bool {
+    sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid
 }
 
 /// Whether a scenario that builds on its own output would load its inputs again, on top of restored

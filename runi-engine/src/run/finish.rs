@@ -7,6 +7,7 @@ use super::distributed::{DistributedRun, SinkSlot};
 use super::execution::Execution;
 use super::identity::{ad_hoc_batch, batch, input_path, unknown_batch};
 use super::meter::{Counter, StageMeter};
+use super::ordered_feeds::is_feed_replica;
 use super::quarantine_writer::QuarantineWriter;
 use super::redact;
 use super::row_times;
@@ -68,6 +69,12 @@ pub(crate) fn open_sinks(
             continue;
         };
 
+        let mode = if is_feed_replica(pipeline, sink, context) {
+            sink.mode.without_order()
+        } else {
+            sink.mode.clone()
+        };
+
         let spec = SinkSpec::of(
             sink,
             Arc::clone(schema),
@@ -77,6 +84,7 @@ pub(crate) fn open_sinks(
         )
         .with_query_engine(Arc::new(DataFusionSinkQueries));
         let spec = SinkSpec {
+            mode: &mode,
             dataset: context.datasets.spec(sink, &context.mask_keys),
             output_locks: context.output_locks.clone(),
             executors: distributed.map(|run| run.for_sink(SinkSlot::Data(slot), &sink.name)),

@@ -386,6 +386,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         (sink.allow_empty, sink.allow_overlap, sink.allow_late) = (false, false, false);
         sink.allow_new_writer = false;
         sink.duplicates_from = None;
+        sink.filter_fields.clear();
         sink.upstream_masks.clear();
         sort_key(sink);
         take(&mut sink.contract);

@@ -34,6 +34,7 @@ mod keys_first;
 mod layout;
 mod meter;
 mod open;
+mod ordered_feeds;
 mod output;
 mod parquet_plan;
 mod profile;

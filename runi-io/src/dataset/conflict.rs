@@ -6,7 +6,6 @@ use runi_model::diagnostics::run::{
     CHANGE_TOO_LATE, DELETE_REJECTED, LAYOUT_CHANGED, STATE_DIVERGED,
 };
 use runi_model::interval::Interval;
-use runi_model::ir::WriteMode;
 use runi_model::text::{plural, quoted};
 
 /// Why a load would lose, duplicate or expose rows. Nothing has been changed.
@@ -79,6 +78,10 @@ pub enum StateConflict {
          tool and has no log that shows how, so its state may no longer describe its rows"
     )]
     Diverged,
+
+    /// [`Self::Diverged`], for a scenario whose checkpoint skips the described `input`.
+    #[error("{}, and {input} would not be read again", StateConflict::Diverged)]
+    CheckpointInDoubt { input: String },
 
     #[error("its rows were loaded without `since=`, so it has no checkpoint")]
     MissingCheckpoint,
@@ -308,6 +311,7 @@ impl StateConflict {
             | Self::NewWriter { .. }
             | Self::UnknownWriter
             | Self::Diverged
+            | Self::CheckpointInDoubt { .. }
             | Self::MissingCheckpoint
             | Self::LoadNotFound
             | Self::IntervalsChanged => STATE_DIVERGED.id,
@@ -409,20 +413,32 @@ impl StateConflict {
                 format!("keep the rows and rebuild the state with {adopt}, or {refresh}")
             }
             Self::UnknownRows => format!(
-                "if its rows came from elsewhere, keep them with {adopt}; otherwise, {refresh}"
+                "if its rows came from elsewhere, keep them with {adopt}, which loads all input \
+                 and so may duplicate rows in any other case; otherwise, {refresh}"
             ),
             Self::NotAdopted => format!(
                 "if this scenario has never loaded it, keep the rows with {adopt}, which may \
                  duplicate some in any other case; to delete all of its rows, including those of \
                  other scenarios and tools, {refresh}"
             ),
-            Self::Diverged if spec.mode == WriteMode::Append && spec.interval.is_none() => format!(
+            Self::CheckpointInDoubt { .. } => format!(
+                "if it still has these rows, as after a compaction, or to give up those that it \
+                 has lost, continue with `runi run {scenario} --accept-gaps --adopt`; to delete \
+                 all of its rows, including those of other tools, {refresh}"
+            ),
+            Self::Diverged if !spec.is_idempotent() && spec.has_other_appends => format!(
+                "if it still has its last load, as after a compaction, continue with {adopt}, \
+                 which skips the input that its state records as loaded; appending that input \
+                 again may duplicate it in the other sinks of the scenario, so if a restore has \
+                 removed the load, see `runi explain E0841`; to delete all of its rows, including \
+                 those of other tools, {refresh}"
+            ),
+            Self::Diverged if !spec.is_idempotent() => format!(
                 "if it still has its last load, as after a compaction, continue with {adopt}, \
                  which skips the input that its state records as loaded; if a restore has removed \
-                 that load and no source has `since=`, append the input with `{run} --adopt \
-                 --force`, which may duplicate the last batch in any other case; neither \
-                 brings back other lost rows; to delete all of its rows, including those of other \
-                 tools, {refresh}"
+                 that load, append the input with `{run} --adopt --force`, which may duplicate \
+                 the last batch in any other case; neither brings back other lost rows; to delete \
+                 all of its rows, including those of other tools, {refresh}"
             ),
             Self::Diverged => format!(
                 "if its rows were changed on purpose, continue with `--adopt`; after a restore, \
@@ -446,9 +462,10 @@ impl StateConflict {
                     "if that date was a mistake, apply the rows with {adopt}; otherwise, {refresh}"
                 )
             }
-            Self::ReinsertIgnored => {
-                format!("remove `duplicates=` and `order=` from the sink's `@key`, and {refresh}")
-            }
+            Self::ReinsertIgnored => format!(
+                "raise the ordering value of the row in the source; or, to delete all of its rows, \
+                 including those of other scenarios, {refresh}"
+            ),
             Self::TombstonesUnusable => format!(
                 "give all scenarios that write to it the same key and `order=`, or undo the edit; \
                  otherwise, {refresh}, or forget the deletes of all scenarios with {adopt}"
@@ -569,10 +586,21 @@ pub enum StateNotice {
 
     #[error(
         "is assumed to still have its last batch, so unchanged input is not appended again; if a \
-         restore has removed that batch, append it with `--adopt --force` before the input \
-         changes, which may duplicate it in any other case"
+         restore has removed that batch, see `runi explain E0841` before the input changes"
     )]
     LastBatchAssumed,
+
+    #[error(
+        "gets the input appended even if it is that of its last batch, which duplicates that \
+         batch unless a restore has removed it"
+    )]
+    LastBatchRepeated,
+
+    #[error(
+        "has no record of this scenario's loads, so all input is appended, which duplicates any \
+         of these rows that it already has"
+    )]
+    AllInputAppended,
 
     #[error("keeps the rows that older code has loaded, which now count as current")]
     CodeAdopted,

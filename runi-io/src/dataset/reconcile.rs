@@ -7,6 +7,7 @@
 //! | Another writer has started the state for such rows. | `NotAdopted`, if they could be duplicated | adds the writer |
 //! | The target is empty. | forgets all loads | the same |
 //! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint and the last batch |
+//! | Such a checkpoint may skip lost rows. | `CheckpointInDoubt` | the same, unless `--accept-gaps` keeps it |
 //! | A key, its types or a mask differs. | the conflicts of the layout | accepts all but a narrower key |
 //! | The metadata columns of files differ. | `MetadataColumnsChanged` | keeps the files |
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
@@ -19,8 +20,8 @@
 
 use super::baseline::Baseline;
 use super::{
-    DatasetSpec, DatasetState, LoadId, Resolution, StateConflict, StateNotice, StoredTombstones,
-    WriterState,
+    DatasetSpec, DatasetState, LoadId, Resolution, StateConflict, StateNotice, StoredCheckpoint,
+    StoredTombstones, WriterState,
 };
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -166,6 +167,41 @@ impl StoredDataset {
         })
     }
 
+    /// As [`StoredDataset::reconcile`], for a scenario that resumes from a checkpoint. `describe`
+    /// names the input that a checkpoint skips.
+    ///
+    /// # Errors
+    /// Also if the rows may lack some of that input. `--adopt` may be meant for another difference,
+    /// so only `--accept-gaps` gives up these rows.
+    pub fn reconcile_for_resume(
+        &self,
+        spec: &DatasetSpec,
+        describe: impl FnOnce(&StoredCheckpoint) -> String,
+    ) -> Result<Reconciled, StateConflict> {
+        let baseline = Baseline::new(self, spec);
+        let writer = baseline.stored_writer(self.state.as_ref(), spec);
+        let is_in_doubt =
+            baseline.doubts_loads(writer, spec) && !spec.can_reload() && !spec.is_quarantine;
+        let checkpoint = writer.and_then(|writer| writer.checkpoint.as_ref());
+        let Some(input) = checkpoint.filter(|_| is_in_doubt).map(describe) else {
+            return self.reconcile(spec);
+        };
+
+        let conflict = StateConflict::CheckpointInDoubt { input };
+        let mut reconciled = match self.reconcile(spec) {
+            Err(StateConflict::Diverged) => return Err(conflict),
+            Ok(_) if spec.adopts() && !spec.accepts_gaps => return Err(conflict),
+            reconciled => reconciled?,
+        };
+
+        for notice in &mut reconciled.notices {
+            if *notice == StateNotice::Adopted(StateConflict::Diverged) {
+                *notice = StateNotice::Adopted(conflict.clone());
+            }
+        }
+        Ok(reconciled)
+    }
+
     /// The differences that only the user can resolve, whatever [`DatasetSpec::resolution`] is.
     fn conflicts(&self, spec: &DatasetSpec, baseline: &Baseline) -> Vec<StateConflict> {
         let Some(state) = &self.state else {
@@ -230,11 +266,22 @@ impl StoredDataset {
 
     /// Names everything that `--adopt` accepts, because the user may have meant only some of it.
     fn adoption_notices(&self, spec: &DatasetSpec, baseline: &Baseline) -> Vec<StateNotice> {
-        let conflicts = self.conflicts(spec, baseline).into_iter();
+        let conflicts = self.conflicts(spec, baseline);
+        let has_unknown_rows = conflicts.iter().any(|conflict| {
+            matches!(
+                conflict,
+                StateConflict::StateLost | StateConflict::UnknownRows | StateConflict::NotAdopted
+            )
+        });
         let mut notices: Vec<StateNotice> = conflicts
+            .into_iter()
             .filter(|conflict| !matches!(conflict, StateConflict::KeyChanged { .. }))
             .map(StateNotice::Adopted)
             .collect();
+
+        if has_unknown_rows && self.has_rows && !spec.is_idempotent() {
+            notices.push(StateNotice::AllInputAppended);
+        }
 
         let adopted = baseline.writer(self.state.as_ref(), spec);
         if adopted.has_assumed_rows() && adopted.checkpoint.is_none() && !spec.is_idempotent() {

@@ -83,6 +83,10 @@ pub struct DatasetSpec {
     /// Whether the run has `--accept-gaps`, which a suggested command must then keep.
     #[serde(skip)]
     pub accepts_gaps: bool,
+    /// Whether another sink of the scenario appends valid rows. Flags apply to all sinks, so a
+    /// suggested command must not append a batch again.
+    #[serde(skip)]
+    pub has_other_appends: bool,
     /// Set if the rows are not a load, but the stored rows of this
     /// [`data_version`](super::DatasetState::data_version) with other values in some columns. The
     /// mode is then an overwrite, and the rows bring their own [`LOAD_COLUMN`](super::LOAD_COLUMN).
@@ -144,6 +148,7 @@ impl DatasetSpec {
             deletes: DeletePolicy::UNRESTRICTED,
             resolution: Resolution::Strict,
             accepts_gaps: false,
+            has_other_appends: false,
             rewrites: None,
             is_erasure: false,
         }

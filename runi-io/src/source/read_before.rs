@@ -11,7 +11,6 @@ use runi_model::diagnostics::run::FILE_REWRITTEN;
 use runi_model::ir::{Compression, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
-use runi_model::sql::ColumnRef;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -60,6 +59,27 @@ pub enum RewritePolicy {
     Reject { scenario: String },
 }
 
+/// What the merges with `order=` need from a source, if it is a change data feed.
+#[derive(Debug, Default)]
+pub struct OrderedSinks {
+    /// Whether a sink takes the delivered rows of a key for its current state. An appended row must
+    /// then come with the older rows of its key that may outrank it.
+    pub has_replica: bool,
+    /// Set if several source rows compete for a key of a sink. The sink has only the winner, so the
+    /// source must reject a delete, and an update that could make another row win.
+    pub ranking: Option<RankingFields>,
+}
+
+/// The fields of a source that decide which row wins a key of a sink.
+#[derive(Debug, Default)]
+pub struct RankingFields {
+    /// Ordering values, which an update must not decrease.
+    pub rising: BTreeSet<String>,
+    /// The inputs of keys, of computed ordering values and of conditions that can drop a row, which
+    /// an update must not change.
+    pub fixed: BTreeSet<String>,
+}
+
 /// What earlier runs have read.
 #[derive(Debug, Default)]
 pub struct ReadBefore {
@@ -73,9 +93,8 @@ pub struct ReadBefore {
     pub only_merges: bool,
     /// Whether all sinks also have `delete=`, so that a deleted row can be removed.
     pub applies_deletes: bool,
-    /// The fields of sources that must not decrease for a key, because a sink orders by them and
-    /// would ignore the change.
-    pub ordering_fields: BTreeSet<ColumnRef>,
+    /// By the view name of the source.
+    pub ordered_sinks: BTreeMap<String, OrderedSinks>,
     /// The number of sinks that already have some of the changes after [`Self::versions`].
     pub sinks_ahead: usize,
     files: ReadFiles,
@@ -93,6 +112,8 @@ pub struct ReadBefore {
     identities: Mutex<BTreeMap<String, Fingerprint>>,
     /// The files that an earlier run has read under another name, by their new one.
     renamed: Mutex<ReadFiles>,
+    /// See [`ReadBefore::is_feed`].
+    feeds: Mutex<BTreeSet<String>>,
 }
 
 /// How a file relates to what earlier runs have read.
@@ -128,6 +149,22 @@ impl ReadBefore {
     pub fn version(&self, source: &str) -> Option<(u64, SystemTime)> {
         let read = self.versions.get(source)?;
         Some((read.version, time(read.at)))
+    }
+
+    /// Whether a source is a change data feed, and so provides what its [`OrderedSinks`] need. Call
+    /// it after the source was opened.
+    pub fn is_feed(&self, source: &str) -> bool {
+        lock(&self.feeds).contains(source)
+    }
+
+    /// Sets [`ReadBefore::is_feed`].
+    pub fn set_feed(&self, source: &str, is_feed: bool) {
+        let mut feeds = lock(&self.feeds);
+        if is_feed {
+            feeds.insert(source.to_owned());
+        } else {
+            feeds.remove(source);
+        }
     }
 
     /// Filters out the files that an earlier run has read in their current state.

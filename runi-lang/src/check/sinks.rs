@@ -487,6 +487,7 @@ fn check_sink(
             upstream_masks: BTreeMap::new(),
             retractions: Vec::new(),
             duplicates_from: None,
+            filter_fields: Vec::new(),
             partition,
             metadata: endpoint.metadata && !is_quarantine,
             record_lineage: false,

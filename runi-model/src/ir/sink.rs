@@ -3,7 +3,7 @@
 use super::{ContractBinding, DataLocation, NodeId, SourceOrigin, WriteMode};
 use crate::contract::{Contract, Mask, MaskedLabels, PrivacyLabel};
 use crate::scalar::Duration;
-use crate::sql::quote_name;
+use crate::sql::{ColumnRef, quote_name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +51,11 @@ pub struct SinkNode {
     /// source can deliver them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicates_from: Option<String>,
+    /// The fields of sources that filters, joins and rules read on the way to the sink, so that an
+    /// update of them can drop a row. Only set for a merge with `order=`, and for the sources that
+    /// may have a change data feed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filter_fields: Vec<ColumnRef>,
     pub contract: Option<Arc<ContractBinding>>,
     /// Whether the compiler has derived the contract from `key=`. It then describes the rows of a
     /// run, but promises nothing about those of earlier code.

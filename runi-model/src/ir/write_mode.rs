@@ -89,6 +89,16 @@ impl WriteMode {
         }
     }
 
+    /// The same mode, but a new row replaces an existing one whatever their ordering values are.
+    #[must_use]
+    pub fn without_order(&self) -> Self {
+        let mut mode = self.clone();
+        if let Self::Replace { order, .. } = &mut mode {
+            *order = None;
+        }
+        mode
+    }
+
     /// Lets the engine add tombstones: rows that only delete or end those with their key.
     pub fn accept_tombstones(&mut self) {
         if let Self::Replace { by, delete, .. } | Self::History { by, delete } = self

@@ -278,6 +278,7 @@ pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
     }
     for sink in &mut pipeline.sinks {
         sink.duplicates_from = None;
+        sink.filter_fields.clear();
         sink.upstream_masks.clear();
     }
     pipeline

@@ -417,10 +417,7 @@ def test_a_lower_ordering_value_is_never_ignored(
         replica.table().update(new_values={"part": 9}, predicate="id = 1")
     else:
         replica.table().restore(0)
-    replica.assert_fails("`part` has decreased")
-
-    replica.run("run", "copy", "--full-refresh", "--yes")
-    assert replica.rows("copy") == replica.rows("t")
+    replica.assert_catches_up()
 
 
 def test_a_sink_that_is_ahead_ignores_no_lower_ordering_value(runi, tmp_path):
@@ -433,54 +430,225 @@ def test_a_sink_that_is_ahead_ignores_no_lower_ordering_value(runi, tmp_path):
 
     replica.table().update(new_values={"part": 10}, predicate="id = 1")
 
-    replica.assert_fails("`part` has decreased")
+    replica.assert_catches_up()
+    assert replica.rows("other") == replica.rows("t")
 
 
-def test_a_sink_without_an_order_applies_a_lower_value(runi, tmp_path):
-    replica = ordered_replica(runi, tmp_path, ["Row"], True, ", allow_late=true")
-    replica.table().update(new_values={"part": 1}, predicate="id = 2")
-    replica.assert_fails("remove `duplicates=` and `order=`")
-
-    contracts = replica.read("contracts/all.contract")
-    unordered = contracts.replace(", duplicates=keep_last, order=part", "")
-    replica.write("contracts/all.contract", unordered)
+def add_step(replica, step):
+    """Adds a step before the sink, and reloads the replica."""
+    feature = replica.read("features/f.dsl")
+    replica.write("features/f.dsl", feature.replace("  @sink", f"  {step}\n  @sink"))
     replica.run("run", "copy", "--full-refresh", "--yes")
 
-    replica.table().update(new_values={"part": 0}, predicate="id = 2")
-    replica.assert_catches_up()
-    replica.table().delete("id = 2")
-    replica.assert_catches_up()
 
-
-def reinsert(replica, id, part):
-    """Replicates the delete of a row, and then inserts it into the source again."""
-    replica.table().delete(f"id = {id}")
-    replica.assert_catches_up()
-
-    row = pyarrow.Table.from_pylist([{"id": id, "part": part, "v": "again"}], SCHEMA)
+def append(replica, id, part, v="again"):
+    row = pyarrow.Table.from_pylist([{"id": id, "part": part, "v": v}], SCHEMA)
     write_deltalake(replica.root / "t", row, mode="append")
 
 
-@pytest.mark.parametrize("options", ["", ", allow_late=true"], ids=["strict", "late"])
-def test_a_reinserted_row_is_never_ignored(runi, tmp_path, options):
-    replica = ordered_replica(runi, tmp_path, ["Row"], True, options)
-    reinsert(replica, id=1, part=1)
-    replica.assert_catches_up()
+def test_a_lower_computed_ordering_value_is_applied(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    add_step(replica, "@do select id, -part as part, v, gone from rows")
 
-    reinsert(replica, id=2, part=0)
-    replica.assert_fails("E0853")
-
-    replica.run("run", "copy", "--full-refresh", "--yes")
-    assert replica.rows("copy") == replica.rows("t")
-
-
-def test_a_table_of_versions_can_have_late_rows(runi, tmp_path):
-    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
-    reinsert(replica, id=2, part=0)
-
+    replica.table().update(new_values={"part": 7}, predicate="id = 1")
     replica.run("run")
 
-    assert [row["id"] for row in replica.rows("copy")] == [0, 1]
+    assert [row["part"] for row in replica.rows("copy")] == [0, -7, -2]
+
+
+@pytest.mark.parametrize("options", ["", ", allow_late=true"], ids=["strict", "late"])
+@pytest.mark.parametrize("ordered", [["Row"], ["Change", "Row"]], ids=["sink", "both"])
+def test_a_reinserted_row_is_never_ignored(runi, tmp_path, ordered, options):
+    replica = ordered_replica(runi, tmp_path, ordered, True, options)
+    replica.table().delete("id > 0")
+    replica.assert_catches_up()
+
+    append(replica, id=1, part=1)
+    append(replica, id=2, part=0)
+
+    replica.assert_catches_up()
+
+
+def test_a_reinserted_row_is_applied_after_its_tombstone_has_expired(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
+    # A table retains 100,000 deletes. Those with the lowest `part` expire first.
+    replica.put(range(3, 100_010), mode="append")
+    replica.run("run")
+    replica.table().delete("id >= 3")
+    replica.assert_catches_up()
+
+    append(replica, id=3, part=-1)
+
+    replica.assert_catches_up()
+
+
+def test_a_lower_ordering_value_undoes_a_retraction(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
+    add_step(replica, "@do select * from rows where part < 5")
+    replica.table().update(new_values={"part": 9}, predicate="id = 1")
+    replica.run("run")
+    assert [row["id"] for row in replica.rows("copy")] == [0, 2]
+
+    replica.table().update(new_values={"part": 1}, predicate="id = 1")
+
+    replica.assert_catches_up()
+
+
+def test_an_appended_version_competes_with_the_rows_of_the_source(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
+    values = lambda: [row["v"] for row in replica.rows("copy")]
+
+    append(replica, id=1, part=5, v="newer")
+    assert "quarantined" not in replica.run("run")
+    assert values() == ["new", "newer", "new"]
+
+    append(replica, id=1, part=3, v="late")
+    replica.run("run")
+    assert values() == ["new", "newer", "new"]
+
+    # One run has both a late version and a correction.
+    append(replica, id=1, part=4, v="late")
+    replica.table().update(new_values={"part": 0, "v": "lowered"}, predicate="id = 2")
+    replica.run("run")
+    assert values() == ["new", "newer", "lowered"]
+
+
+@pytest.mark.parametrize(
+    ("step", "change", "error"),
+    [
+        (None, {"part": 0}, "`part` has decreased"),
+        (None, {"v": "other"}, "`v` has changed"),
+        (None, None, "a deleted row"),
+        ("abs(part - 9) as part", {"part": 9}, "`part` has changed"),
+    ],
+    ids=["lowered", "moved", "deleted", "computed"],
+)
+def test_a_change_that_may_reveal_another_winner_fails(
+    runi, tmp_path, step, change, error
+):
+    replica = Replica(runi, tmp_path)
+    by_value = "@key(v, duplicates=keep_last, order=part)"
+    replica.write(
+        "contracts/all.contract",
+        contract("Change", FIELDS + " @required; gone boolean", "@key(id)")
+        + contract("Row", FIELDS, by_value),
+    )
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    if step:
+        add_step(replica, f"@do select id, {step}, v, gone from rows")
+    else:
+        replica.table().update(new_values={"part": 5}, predicate="id = 1")
+        replica.run("run")
+    [winner] = replica.rows("copy")
+    assert winner["id"] == (0 if step else 1)
+
+    if change:
+        replica.table().update(new_values=change, predicate=f"id = {winner['id']}")
+    else:
+        replica.table().delete(f"id = {winner['id']}")
+    replica.assert_fails(error)
+    replica.assert_fails("--full-refresh")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    [successor] = [row for row in replica.rows("copy") if row["v"] == "new"]
+    assert successor["id"] == (1 if step else 2)
+
+
+@pytest.mark.parametrize(
+    ("step", "rule"),
+    [
+        ("@do keep where v = 'new'", ""),
+        ("@do select * from rows where v = 'new'", ""),
+        ("@do select rows.* from rows join (select 'new' as w) k on v = k.w", ""),
+        (
+            "@do select rows.* from rows left join (select 'new' as w) k on v = k.w"
+            " where k.w is not null",
+            "",
+        ),
+        (None, " @required"),
+    ],
+    ids=["keep", "where", "join", "left-join", "rule"],
+)
+def test_an_update_that_may_drop_the_winner_fails(runi, tmp_path, step, rule):
+    replica = Replica(runi, tmp_path)
+    by_team = "@key(team, duplicates=keep_last, order=part)"
+    fields = "team int64 @required; " + FIELDS
+    replica.write(
+        "contracts/all.contract",
+        contract("Change", fields + "; gone boolean", "@key(id)")
+        + contract("Row", fields + rule, by_team),
+    )
+    team = rows(range(3), "new").append_column("team", pyarrow.array([7] * 3))
+    write_deltalake(replica.root / "t", team, configuration=FEED)
+    if step:
+        add_step(replica, step)
+    else:
+        replica.run("run")
+    winners = lambda: [row["id"] for row in replica.rows("copy")]
+
+    # No condition reads `part`.
+    replica.table().update(new_values={"part": 5}, predicate="id = 1")
+    replica.run("run")
+    assert winners() == [1]
+
+    replica.table().update({"v": "null"}, predicate="id = 1")
+    replica.assert_fails("`v` has changed")
+
+    replica.run("run", "copy", "--full-refresh", "--yes")
+    assert winners() == [2]
+
+
+@pytest.mark.parametrize("order", ["", ", order=part"], ids=["commit", "column"])
+def test_one_run_applies_the_last_of_several_appended_versions(runi, tmp_path, order):
+    replica = ordered_replica(runi, tmp_path, ["Row"])
+    contracts = replica.read("contracts/all.contract")
+    key = f"@key(id, duplicates=keep_last{order})"
+    replica.write("contracts/all.contract", contracts.replace("@key(id)", key))
+    replica.run("run", "copy", "--full-refresh", "--yes")
+
+    for part in [2, 3, 4, 5, 6, 9, 7, 8]:
+        append(replica, id=1, part=part)
+    replica.run("run")
+
+    assert [row["part"] for row in replica.rows("copy")] == [0, 9 if order else 8, 2]
+
+
+def add_writer(replica):
+    """Lets a second scenario replace the row 1."""
+    sink = '  @sink(type=delta, path="copy", contract=Row, mode=merge)\n'
+    other = scenario("Other", 'type=csv, path="in.csv", contract=Row, since=last', sink)
+    replica.write("in.csv", "id,part,v\n1,9,other\n")
+    replica.write("features/f.dsl", replica.read("features/f.dsl") + other)
+    replica.run("run", "other")
+
+
+@pytest.mark.parametrize("options", ["", ", allow_late=true"], ids=["strict", "late"])
+@pytest.mark.parametrize("ordered", [["Row"], ["Change", "Row"]], ids=["sink", "both"])
+def test_a_shared_table_ignores_no_reinserted_row(runi, tmp_path, ordered, options):
+    replica = ordered_replica(runi, tmp_path, ordered, True, options)
+    replica.table().delete("id = 2")
+    replica.assert_catches_up()
+    add_writer(replica)
+
+    append(replica, id=2, part=0)
+    replica.assert_fails("E0853")
+
+    replica.table().update(new_values={"part": 3}, predicate="id = 2")
+    replica.run("run", "copy")
+    assert [row["v"] for row in replica.rows("copy")] == ["new", "other", "again"]
+
+
+def test_a_feed_does_not_override_the_newer_rows_of_another_scenario(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    add_writer(replica)
+
+    replica.table().update(new_values={"part": 5}, predicate="id = 1")
+    replica.run("run", "copy")
+    assert [row["v"] for row in replica.rows("copy")] == ["new", "other", "new"]
+
+    replica.table().delete("id = 2")
+    replica.assert_fails("a deleted row")
 
 
 @pytest.mark.parametrize(("strict", "kept"), [("Change", ["new"]), ("Row", [])])

@@ -724,7 +724,7 @@ def test_an_expired_compaction_names_the_risks_of_each_remedy(table):
     assert table.rows() == before
 
     forced = " ".join(table.run("run", "s", "--adopt", "--force").split())
-    assert "is assumed" not in forced
+    assert "is assumed" not in forced and "gets the input appended" in forced
     assert len(table.rows()) == len(before) + 1
 
 

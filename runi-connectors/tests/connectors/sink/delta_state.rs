@@ -1024,18 +1024,43 @@ fn a_merge_does_not_null_the_nested_field_of_another_sink() {
 }
 
 #[test]
-fn a_replace_nulls_only_the_columns_that_its_own_sink_has_written() {
+fn a_replace_nulls_only_the_columns_that_no_other_sink_has_written() {
     let table = Table::at("t");
     table.load(&replace_as("narrow", "a"), &ids(&[1]));
     table.load(&replace_as("wide", "b"), &with_score(&[2, 3, 4]));
-    table.load(&replace_as("also wide", "c"), &with_score(&[5]));
 
-    table.assert_fails(&replace_as("narrow", "d"), &ids(&[2]), "E0822");
-    table.load(&replace_as("narrow", "e"), &ids(&[1]));
-    table.load(&replace_as("wide", "f"), &ids(&[3]));
-    table.load(&replace_as("also wide", "g"), &ids(&[5]));
+    table.assert_fails(&replace_as("narrow", "c"), &ids(&[2]), "E0822");
+    table.load(&replace_as("narrow", "d"), &ids(&[1]));
+    table.load(&replace_as("wide", "e"), &ids(&[3]));
 
-    assert_eq!(table.rows(), ["1,", "2,2", "3,", "4,4", "5,"]);
+    // The column moves to another sink.
+    table.load(&replace_as("also wide", "f"), &with_score(&[4]));
+    table.assert_fails(&replace_as("wide", "g"), &ids(&[4]), "E0822");
+    table.load(&replace_as("wide", "h"), &ids(&[3]));
+
+    assert_eq!(table.rows(), ["1,", "2,2", "3,", "4,4"]);
+}
+
+#[test]
+fn an_overwrite_does_not_drop_a_column_that_has_moved_to_another_sink() {
+    let table = Table::at("t");
+    let overwrite = |inputs| Load {
+        mode: WriteMode::OVERWRITE,
+        ..append(inputs)
+    };
+    table.load(&overwrite("a"), &with_score(&[1]));
+    table.load(&replace_as("other", "b"), &with_score(&[2]));
+
+    table.assert_fails(&overwrite("c"), &ids(&[1]), "E0841");
+}
+
+#[test]
+fn an_append_reloads_its_day_without_a_column_that_another_sink_also_writes() {
+    let table = Table::at("t");
+    table.load(&day(1, "a"), &with_score(&[1]));
+    table.load(&replace_as("other", "b"), &with_score(&[2]));
+
+    assert_eq!(table.load(&day(1, "c"), &ids(&[3])), changes(1, 0, 1));
 }
 
 #[test]

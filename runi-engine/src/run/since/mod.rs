@@ -38,9 +38,8 @@ use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;
 use runi_io::source::ReadFiles;
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
-use runi_model::sql::{ColumnRef, Influence};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// What one or more runs have read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -102,23 +101,6 @@ impl SinkKinds {
             upserts: !accumulates && modes().any(|mode| *mode != WriteMode::Append),
         }
     }
-}
-
-/// See [`ReadBefore::ordering_fields`](runi_io::source::ReadBefore::ordering_fields).
-pub(super) fn ordering_fields(pipeline: &Pipeline) -> BTreeSet<ColumnRef> {
-    let origins = |sink: &SinkNode| {
-        let order = sink.mode.order()?;
-        let lineage = pipeline.lineage.iter().find(|it| it.sink == sink.name)?;
-        let column = lineage.columns.iter().find(|it| it.column == *order)?;
-        Some(column.from.clone())
-    };
-
-    // A computed value may increase when its input decreases.
-    let origins = pipeline.sinks.iter().filter_map(origins).flatten();
-    origins
-        .filter(|(_, influence)| *influence == Influence::Identity)
-        .map(|(origin, _)| origin)
-        .collect()
 }
 
 /// Which known rows of a source a run delivers again, because it cannot tell which rows are new.

@@ -26,8 +26,7 @@ use arrow::datatypes::SchemaRef;
 use markers::{HistoryWriter, end_open_versions};
 use runi_io::dataset::{Resolution, StoredTombstones};
 use runi_io::sink::SinkWriter;
-use runi_model::ir::{Pipeline, PipelineNode, SinkNode, SourceNode, WriteMode};
-use runi_model::sql::Influence;
+use runi_model::ir::{Pipeline, SinkNode, SourceNode, WriteMode};
 use std::sync::{Arc, Mutex};
 use writer::TombstoneWriter;
 
@@ -83,34 +82,4 @@ fn reads_current_versions(pipeline: &Pipeline) -> bool {
     pipeline.stream.is_none()
         && pipeline.interval.is_none()
         && pipeline.sources().all(|(_, source)| is_current(source))
-}
-
-/// Whether `sink` only follows change data feeds that have at most one row for each of its keys.
-/// Each row is then the current state of its key, and cannot be late.
-fn replicates_feeds(pipeline: &Pipeline, sink: &SinkNode) -> bool {
-    let Some(lineage) = pipeline.lineage.iter().find(|it| it.sink == sink.name) else {
-        return false;
-    };
-
-    let is_in_sink_key = |view: &str, field: &str| {
-        let columns = lineage.columns.iter();
-        columns
-            .filter(|it| sink.mode.key().contains(&it.column))
-            .flat_map(|it| &it.from)
-            .filter(|(_, influence)| *influence == Influence::Identity)
-            .any(|(origin, _)| origin.view == view && origin.column == field)
-    };
-    let is_replicated = |(node, source): (&PipelineNode, &SourceNode)| {
-        let binding = source.contract.as_ref();
-        let Some(key) = binding.and_then(|binding| binding.contract.primary_key()) else {
-            return false;
-        };
-
-        source.location.shape.deleted.is_some()
-            && key.order.is_none()
-            && key.columns.iter().all(|it| is_in_sink_key(&node.name, it))
-    };
-
-    let incremental = || pipeline.sources().filter(|(_, it)| it.reads_only_new());
-    incremental().next().is_some() && incremental().all(is_replicated)
 }

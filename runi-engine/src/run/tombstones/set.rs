@@ -108,6 +108,12 @@ impl Tombstones {
         add_latest(&mut self.deletes, key, position);
     }
 
+    pub(super) fn remove_delete(&mut self, key: u64) {
+        if let Some(position) = position_of(&self.deletes, key) {
+            self.deletes.remove(&(key, position));
+        }
+    }
+
     pub(super) fn add_retraction(&mut self, key: u64, position: Position) {
         add_latest(&mut self.retractions, key, position);
     }

@@ -5,10 +5,11 @@ use super::markers::confirmations;
 use super::restatement::RestatementCheck;
 use super::set::{Capacity, Tombstones};
 use super::table::HistoryTable;
-use super::{SharedTombstones, reads_current_versions, replicates_feeds};
+use super::{SharedTombstones, reads_current_versions};
 use crate::error::EngineError;
 use crate::mask::EncryptionKey;
 use crate::run::context::RunContext;
+use crate::run::ordered_feeds::{can_reinsert, is_feed_replica};
 use crate::run::retraction::has_retractions;
 use crate::run::row_metadata::data_columns;
 use crate::run::since::{NULL, Position, hash_columns, positions};
@@ -54,8 +55,10 @@ pub(super) struct TombstoneWriter {
     accepts_conflicts: bool,
     /// Whether the retractions of an upsert become tombstones.
     remembers_retractions: bool,
-    /// See [`replicates_feeds`].
-    replicates_feeds: bool,
+    /// See [`is_feed_replica`]. Its tombstones only guard against rows from elsewhere, as in a replay.
+    is_feed_replica: bool,
+    /// See [`can_reinsert`].
+    can_reinsert: bool,
     /// Whether a tombstone has suppressed a row that is not a delete.
     has_dropped_rows: bool,
     /// The position after which an ordering value is in the future, or else the greatest one.
@@ -132,7 +135,8 @@ impl TombstoneWriter {
             // A retraction only guards against older versions that arrive later. If there can be
             // none, its tombstone would merely hide a version whose ordering value was corrected.
             remembers_retractions: !reads_current_versions(pipeline),
-            replicates_feeds: replicates_feeds(pipeline, sink),
+            is_feed_replica: is_feed_replica(pipeline, sink, context),
+            can_reinsert: can_reinsert(pipeline, sink, context),
             has_dropped_rows: false,
             present: if has_time_order(sink) {
                 now + MAX_ZONE_OFFSET
@@ -180,9 +184,14 @@ impl TombstoneWriter {
         let are_retractions = has_retractions(batch);
         let mut is_kept = Vec::with_capacity(changes.len());
         for change in changes {
-            let is_current = self.check_upsert(change);
+            let is_current = self.is_feed_replica || self.check_upsert(change);
             is_kept.push(is_current);
             self.has_dropped_rows |= !is_current && !change.is_delete;
+
+            if self.is_feed_replica {
+                self.next.remove_retraction(change.key);
+                self.next.remove_delete(change.key);
+            }
 
             let is_remembered = self.remembers_retractions || !are_retractions;
             if change.position == NULL || !is_current || !is_remembered {
@@ -307,7 +316,9 @@ impl SinkWriter for TombstoneWriter {
             }
         }
 
-        let lacks_rows = self.replicates_feeds && self.has_dropped_rows;
+        // Nothing accepts a missing row, so this takes precedence over conflicts that a load resolves.
+        let lacks_rows = self.can_reinsert && self.has_dropped_rows;
+        let fatal = restatement.or(lacks_rows.then_some(StateConflict::ReinsertIgnored));
 
         let Self {
             output,
@@ -323,10 +334,9 @@ impl SinkWriter for TombstoneWriter {
             change: TombstoneChange {
                 found,
                 next,
-                conflict: restatement.or(conflict.filter(|_| !accepts_conflicts)),
+                conflict: fatal.or(conflict.filter(|_| !accepts_conflicts)),
                 original_rows,
             },
-            lacks_rows,
         }))
     }
 }
@@ -344,8 +354,6 @@ struct TombstoneOutput {
     output: BoxedStagedOutput,
     shared: SharedTombstones,
     change: TombstoneChange,
-    /// Whether a tombstone has suppressed a row of a replica.
-    lacks_rows: bool,
 }
 
 impl StagedOutput for TombstoneOutput {
@@ -354,15 +362,8 @@ impl StagedOutput for TombstoneOutput {
     }
 
     fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
-        // Nothing accepts a missing row, so this takes precedence over conflicts that the load may
-        // resolve. Unlike a row of the feed, a replayed record can be late.
-        let mut change = self.change.clone();
-        if self.lacks_rows && !batch.is_ad_hoc {
-            change.conflict = Some(StateConflict::ReinsertIgnored);
-        }
-
         let prepared = self.output.prepare(&BatchIdentity {
-            tombstones: Some(change),
+            tombstones: Some(self.change.clone()),
             ..batch.clone()
         })?;
 

@@ -266,6 +266,78 @@ fn repeating_one_day_after_a_foreign_restore_does_not_hide_the_others() {
     assert_eq!(rows(&fixture, "dst"), [1, 2, 3]);
 }
 
+/// Loads two files into `dst`, and undoes the second load without saying to which version.
+fn lose_second_batch(fixture: &Fixture, files: [&str; 2]) {
+    arrive(fixture, files[0], &[1]);
+    load(fixture).succeeds();
+    let first_files = active_files(&fixture.path("out/dst"));
+    arrive(fixture, files[1], &[2]);
+    load(fixture).succeeds();
+
+    let info = json!({
+        "timestamp": 0,
+        "operation": "RESTORE",
+        "operationParameters": { "version": "99" },
+    });
+    remove_files(fixture, 2, &info, &first_files);
+}
+
+#[test]
+fn a_checkpoint_that_may_skip_lost_rows_is_only_adopted_with_its_gaps() {
+    let fixture = fixture(ITEM, &[NEW_FILES, &table("dst", "mode=append")]);
+    lose_second_batch(&fixture, ["1", "2"]);
+    arrive(&fixture, "3", &[3]);
+
+    let skipped = ["the input of `src`", "2.csv`) would not be read again"];
+    let command = "`runi run load --accept-gaps --adopt`";
+    let parts = [skipped[0], skipped[1], command];
+    load(&fixture).fails("E0841", &parts);
+    load(&fixture).adopt().fails("E0841", &parts);
+    load(&fixture).accept_gaps().fails("E0841", &parts);
+    assert_eq!(rows(&fixture, "dst"), [1]);
+
+    assert_notice(&load(&fixture).accept_gaps().adopt().succeeds(), &skipped);
+    load(&fixture).adopt().succeeds();
+    assert_eq!(rows(&fixture, "dst"), [1, 3]);
+}
+
+#[test]
+fn appending_a_batch_again_is_only_suggested_for_the_only_append_of_a_scenario() {
+    let dst = table("dst", "mode=append");
+    for (mode, is_suggested) in [("mode=merge", true), ("mode=append", false)] {
+        let fixture = fixture(KEYED_ITEM, &[ONE_FILE, &dst, &table("other", mode)]);
+        lose_second_batch(&fixture, ["a", "a"]);
+
+        let error = load(&fixture).outcome().error.unwrap().to_string();
+        assert_eq!(error.contains("--force"), is_suggested, "{error}");
+
+        let notices = load(&fixture).adopt().succeeds().notices;
+        assert!(!notices.concat().contains("--force"), "{notices:?}");
+
+        let record = load(&fixture).adopt().force().succeeds();
+        assert_notice(&record, &["`dst` gets the input appended"]);
+        assert_eq!(rows(&fixture, "dst"), [1, 2]);
+        assert_eq!(rows(&fixture, "other"), [1, 2]);
+    }
+}
+
+#[test]
+fn the_duplicates_of_an_adoption_without_a_state_are_announced_and_reported() {
+    let sinks = [table("other", "mode=merge"), table("dst", "mode=append")];
+    let fixture = fixture(KEYED_ITEM, &[ONE_FILE, &sinks[0], &sinks[1]]);
+    arrive(&fixture, "a", &[1]);
+    load(&fixture).succeeds();
+    for name in ["other", "dst"] {
+        std::fs::remove_dir_all(fixture.path(&format!("out/{name}/_delta_log/_runi"))).unwrap();
+    }
+
+    load(&fixture).fails("E0841", &["`dst`", "may duplicate"]);
+
+    let record = load(&fixture).adopt().succeeds();
+    assert_notice(&record, &["`dst` has no record", "all input is appended"]);
+    assert_eq!(rows(&fixture, "dst"), [1, 1]);
+}
+
 #[test]
 fn all_intervals_record_the_same_code() {
     let sink = r#"@sink(type=csv, path="out/${start}.csv")"#;

@@ -33,6 +33,8 @@ pub(super) struct RelationFlow {
     pub(super) reads_previous: bool,
     pub(super) cross_batch: BTreeMap<ValueId, CrossBatchOperator>,
     pub(super) losses: BTreeMap<ValueId, RowLoss>,
+    /// The source columns of the conditions of outer joins, which choose partners but drop no row.
+    pub(super) matched_by: BTreeSet<ValueId>,
     /// Whether a join has mixed batches of several sources, so that no source key identifies a row.
     pub(super) is_mixed: bool,
     pub(super) is_unnested: bool,
@@ -193,6 +195,7 @@ impl RelationFlow {
         self.confining.extend(&other.confining);
         self.open_ended.extend(&other.open_ended);
         self.selecting.extend(&other.selecting);
+        self.matched_by.extend(&other.matched_by);
         for (source, intervals) in &other.lookahead {
             self.look_ahead(*source, *intervals);
         }

@@ -1,6 +1,6 @@
 //! Traces joins: with lookup tables, between increments, and with a second stream.
 
-use super::flow::{ColumnFlow, IntervalPosition, LossKind, RelationFlow, Remedy};
+use super::flow::{ColumnFlow, IntervalPosition, LossKind, RelationFlow, Remedy, reads};
 use super::{Batching, IncrementAnalysis};
 use runi_model::ir::{EventTime, WindowKind};
 use runi_model::schema::Column;
@@ -93,7 +93,8 @@ impl IncrementAnalysis<'_, '_, '_> {
                 flow.is_mixed |= kind == JoinOutline::Inner;
             }
         } else {
-            self.values(&mut flow, conditions.iter().copied())?;
+            let values = self.values(&mut flow, conditions.iter().copied())?;
+            flow.matched_by.extend(reads(&values));
         }
         if let Some(reason) = problem {
             self.add_cross_batch(&mut flow, reason, Remedy::None);

@@ -4,14 +4,16 @@
 //! deduplication. Each batch picks only among its own rows, so the sink has to compare them with the
 //! stored rows by the same value.
 
-use super::flow::{RelationFlow, ValueId, ids, reads};
+use super::flow::{LossKind, RelationFlow, ValueId, ids, reads};
 use super::sinks::SinkFlow;
 use super::{Batching, CompleteGroup, IncrementAnalysis};
 use crate::check::interval::any_interval_glob;
+use crate::check::since::SinceArgument;
 use runi_model::contract::DuplicatePolicy;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::sinks::{not_incremental, unordered_changes};
 use runi_model::ir::{SinkNode, WriteMode};
+use runi_model::sql::ColumnRef;
 use runi_model::types::DataType;
 
 /// The value by which a full run picks the latest row of a key.
@@ -176,6 +178,38 @@ impl IncrementAnalysis<'_, '_, '_> {
             .filter(|group| group.is_key && group.can_repeat && group.values.is_subset(&key_reads))
             .filter(|group| !sink.is_self_maintained() && is_incremental(group.source))
             .collect()
+    }
+
+    /// The value for [`SinkNode::filter_fields`]. To the compiler, rows that compete for a key are
+    /// events. Only a run finds out whether their table has a feed that updates them.
+    pub(super) fn filter_fields(&self, flow: &RelationFlow) -> Vec<ColumnRef> {
+        // A step that quarantines rows does not tell which values decide.
+        let is_read = |id: &ValueId| {
+            flow.matched_by.contains(id)
+                || flow.losses.values().any(|loss| {
+                    loss.reads.contains(id)
+                        || loss.kind == LossKind::Quarantine && loss.reads.is_empty()
+                })
+        };
+
+        let mut fields = Vec::new();
+        let sources = std::iter::zip(&self.checker.views, &self.checker.endpoints);
+        for (at, (view, endpoint)) in sources.enumerate() {
+            let location = endpoint.location.as_ref();
+            let may_be_feed = matches!(endpoint.since, Some(SinceArgument::Last))
+                && location.is_some_and(|location| location.format.is_versioned());
+            let Some(source) = self.flow(at).filter(|_| may_be_feed) else {
+                continue;
+            };
+
+            let columns = std::iter::zip(&view.cols, &source.columns);
+            let read = columns.filter(|(_, value)| is_read(&value.id));
+            fields.extend(read.map(|(col, _)| ColumnRef {
+                view: view.name.clone(),
+                column: col.column.name.clone(),
+            }));
+        }
+        fields
     }
 
     pub(super) fn is_table(&self, source: usize) -> bool {

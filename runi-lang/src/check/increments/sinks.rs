@@ -143,6 +143,9 @@ impl IncrementAnalysis<'_, '_, '_> {
             let unordered = self.order_changes(&sink, node);
             let retractions = self.retractions(&sink, node);
             node.retract_from(retractions);
+            if node.mode.order().is_some() {
+                node.filter_fields = self.filter_fields(&sink.rows.flow);
+            }
 
             // The fix for a key that cannot be retracted may change what the order needs.
             let ctx = self.checker.ctx;

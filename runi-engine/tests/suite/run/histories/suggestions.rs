@@ -5,11 +5,12 @@ use super::steps::{Command, DAYS, Edit};
 use runi_io::dataset::Resolution;
 
 /// The phrases with which a message says that `--adopt` does not give the rows of a full run.
-const ADOPTION_CAVEATS: [&str; 4] = [
+const ADOPTION_CAVEATS: [&str; 5] = [
     "may duplicate",
     "keeps the rows instead",
     "came from elsewhere",
     "forget the deletes",
+    "would not be read again",
 ];
 
 /// What a user does after reading a message. Each ends with its command.
@@ -61,7 +62,7 @@ fn parse(
         ["runi", "table", "widen", ..] => return Ok(Some(Suggestion::Widen(failed))),
         ["runi", "table", "mask", ..] => return Ok(Some(Suggestion::MaskRows(writer, failed))),
         ["runi", "run", _, flags @ ..] => (Command::default(), flags),
-        ["runi", "replay", ..] => return Ok(None),
+        ["runi", "replay" | "explain", ..] => return Ok(None),
         ["runi", ..] => return Err(unknown()),
         flags if quoted.starts_with("--") => (failed, flags),
         _ => return Ok(None),

@@ -33,6 +33,9 @@ impl Model {
                 self.workload.can_replay() && (has_rows || was_disturbed) && !now.allows_empty
             }
             _ if command.is_full_refresh() => false,
+            "E0841" if message.contains("would not be read again") => {
+                is_disturbed && !(is_adopted && command.accepts_gaps)
+            }
             _ if message.contains("--accept-gaps") && !repeats_flag => {
                 is_disturbed && self.tables.len() > 1 && !command.accepts_gaps
             }
