@@ -35,9 +35,7 @@ pub(super) fn unsupported_source_reason(
     }
 
     if pipeline.part_of.is_some() {
-        return Some(
-            "the scenario has a materialized step, so each run replaces all of its rows".to_owned(),
-        );
+        return Some("the scenario has a materialized step".to_owned());
     }
 
     if let Some(query) = pipeline

@@ -13,7 +13,7 @@ use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
 use super::ordered_feeds::ordered_sinks;
 use super::since::{
-    IncrementalSource, NewRowFilter, OldRecords, ReadInputs, Redelivery, SinkKinds,
+    IncrementalSource, NewRowFilter, OTHER_PARTS, OldRecords, ReadInputs, Redelivery, SinkKinds,
     SourceCheckpoint, SourceSettings,
 };
 use super::stream::StreamState;
@@ -74,6 +74,41 @@ impl RunCheckpoint {
             ..Self::default()
         }
         .to_stored()
+    }
+
+    /// Fails if it was written by a stream, or by a scenario with other materialized steps.
+    ///
+    /// Not even a merge may start over in the latter case: the table of a step can be left from an
+    /// earlier time, and have older versions than the sinks.
+    fn check_resumable(&self, pipeline: &Pipeline) -> Result<(), EngineError> {
+        if self.stream.is_some() {
+            return Err(EngineError::StateNotKept {
+                slug: pipeline.slug.clone(),
+                why: "the scenario is no longer a stream".to_owned(),
+            });
+        }
+
+        let stored = self.before.sources.iter().chain(&self.added.sources);
+        let stored_steps: BTreeSet<&String> = stored
+            .filter(|(_, source)| source.is_materialized_step)
+            .map(|(name, _)| name)
+            .collect();
+        let sources = || pipeline.sources().filter(|(_, it)| it.reads_only_new());
+        let steps: BTreeSet<&String> = sources()
+            .filter(|(_, source)| source.is_materialized_step)
+            .map(|(node, _)| &node.name)
+            .collect();
+        if self.id == NO_CHECKPOINT || steps == stored_steps {
+            return Ok(());
+        }
+
+        let new_step = steps.difference(&stored_steps).next().copied();
+        let source = new_step.or_else(|| sources().next().map(|(node, _)| &node.name));
+        Err(EngineError::SourceReplaced {
+            slug: pipeline.written_slug().to_owned(),
+            source_name: source.cloned().unwrap_or_default(),
+            why: OTHER_PARTS,
+        })
     }
 
     fn to_stored(&self) -> Result<StoredCheckpoint, EngineError> {
@@ -202,15 +237,10 @@ impl ResumePoint {
         let can_rewind = partial == PartialBatch::Redo && !pipeline.reads_previous();
         let accepts_gaps = options.stream.accepts_gaps;
         let common = common_checkpoint(pipeline, &mut tables, can_rewind, accepts_gaps);
-        if !accepts_gaps
-            && tables
-                .iter()
-                .any(|(_, checkpoint)| checkpoint.stream.is_some())
-        {
-            return Err(EngineError::StateNotKept {
-                slug: pipeline.slug.clone(),
-                why: "the scenario is no longer a stream".to_owned(),
-            });
+        if !accepts_gaps {
+            for (_, checkpoint) in &tables {
+                checkpoint.check_resumable(pipeline)?;
+            }
         }
 
         // Files and table versions may be deleted once they are read, but a column covers all rows.

@@ -158,7 +158,10 @@ pub(crate) fn dataset_spec_with_code(
         is_per_interval: is_interval_template(&path),
         needs_checkpoint: needs_checkpoint(pipeline, sink),
         load: LoadId::random(),
-        deletes: delete_policy(sink),
+        deletes: DeletePolicy {
+            protects_intervals: pipeline.stores_step() && !sink.allow_empty,
+            ..delete_policy(sink)
+        },
         resolution: options.resolution,
         rewrites: None,
         is_erasure: false,
@@ -191,6 +194,7 @@ fn delete_policy(sink: &SinkNode) -> DeletePolicy {
     DeletePolicy {
         allows_empty: sink.allow_empty,
         allows_overlap: sink.allow_overlap,
+        protects_intervals: false,
     }
 }
 
@@ -508,7 +512,10 @@ impl Datasets {
             },
             mode: sink.mode.clone(),
             load: spec.interval.map_or_else(LoadId::random, |_| spec.load),
-            deletes: delete_policy(sink),
+            deletes: DeletePolicy {
+                protects_intervals: spec.deletes.protects_intervals,
+                ..delete_policy(sink)
+            },
             ..spec.clone()
         }
     }

@@ -13,6 +13,10 @@ pub struct DeletePolicy {
     pub allows_empty: bool,
     /// Whether an interval may replace rows of other intervals or writers: `allow_overlap=true`.
     pub allows_overlap: bool,
+    /// Whether an interval keeps its rows after a possible purge even with `allows_empty`. The
+    /// readers of a materialized step could not tell the purge from a correction.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protects_intervals: bool,
 }
 
 impl DeletePolicy {
@@ -20,6 +24,7 @@ impl DeletePolicy {
     pub const UNRESTRICTED: Self = Self {
         allows_empty: true,
         allows_overlap: true,
+        protects_intervals: false,
     };
 }
 

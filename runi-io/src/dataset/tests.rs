@@ -255,6 +255,7 @@ fn append(scenario: &str) -> DatasetSpec {
         deletes: DeletePolicy {
             allows_empty: false,
             allows_overlap: false,
+            protects_intervals: false,
         },
         ..DatasetSpec::anonymous(WriteMode::Append)
     }

@@ -211,6 +211,10 @@ impl SinkTag {
     /// table, after the environment has chosen the location.
     pub(crate) const LOCATION_SUFFIX: &'static str = "#suffix";
 
+    /// An argument that only lowering adds, to a sink with a default location. That location is then
+    /// a directory with a file for each interval.
+    pub(crate) const PER_INTERVAL: &'static str = "#per_interval";
+
     /// Whether the environment decides where it writes.
     #[must_use]
     pub fn has_default_location(&self) -> bool {

@@ -136,6 +136,7 @@ impl<'w, 'a> CheckedScenario<'w, 'a> {
                 .as_ref()
                 .filter(|_| sink.has_default_location())
                 .filter(|_| sink.args.named(SinkTag::LOCATION_SUFFIX).is_none())
+                .filter(|_| sink.args.named(SinkTag::PER_INTERVAL).is_none())
                 .and_then(|location| alternative_path(location, ctx.lookup.environment()));
             let partition_files = endpoint
                 .location

@@ -7,11 +7,12 @@
 use super::api::{RunRequirement, ScenarioFacts};
 use super::feature::CheckedScenario;
 use super::location::{ResolvedEndpoint, SinkMode};
+use super::since::SinceArgument;
 use super::sources::source_node;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::privacy::SENSITIVE_LEAK;
 use runi_model::diagnostics::sinks::cannot_materialize;
-use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, StorageFormat};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat};
 use runi_model::schedule::ScheduleTrigger;
 
 /// Checks the parts of a scenario, adds their requirements, and returns their facts.
@@ -26,7 +27,7 @@ pub(super) fn check_parts(
         return Vec::new();
     }
     if ctx.error_count() == errors_before
-        && let Some(error) = incremental_source(whole)
+        && let Some(error) = streaming_source(whole)
             .or_else(|| appending_sink(whole))
             .or_else(|| untriggered_source(whole))
             .or_else(|| separately_triggered_parts(whole))
@@ -50,9 +51,15 @@ pub(super) fn check_parts(
         let difference = if part_ctx.error_count() > 0 || !is_typed {
             None
         } else if is_producer {
-            changed_reference(whole, &part).or_else(|| lossy_storage(&part))
+            changed_reference(whole, &part)
+                .or_else(|| changed_time_range(whole, &part))
+                .or_else(|| lossy_storage(&part))
+                .or_else(|| changed_batches(whole, &part))
         } else {
-            changed_reference(whole, &part).or_else(|| changed_retractions(whole, &part))
+            changed_reference(whole, &part)
+                .or_else(|| changed_time_range(whole, &part))
+                .or_else(|| changed_order(whole, &part))
+                .or_else(|| changed_retractions(whole, &part))
         };
         let facts = part.into_facts();
 
@@ -86,6 +93,17 @@ pub(super) fn complete_part(part: &mut Pipeline, whole: &Pipeline) {
         }
     }
 
+    // The guard of a stored interval stands in for those of the sinks, which take any new file
+    // for a correction. An upsert needs none, because it keeps its rows if the file is empty.
+    if part.stores_step() && part.interval.is_some() {
+        let is_unguarded = |sink: &SinkNode| {
+            sink.route == RowRoute::Invalid || sink.allow_empty || sink.has_unique_key()
+        };
+        if let Some(stored) = part.sinks.first_mut() {
+            stored.allow_empty = whole.sinks.iter().all(is_unguarded);
+        }
+    }
+
     // Duplicates that a step has caused still fail the run, although they now come from a source.
     if part.slug == whole.slug {
         for (sink, uncut) in part.sinks.iter_mut().zip(&whole.sinks) {
@@ -110,34 +128,152 @@ fn caused_by_cut(mut problem: Diagnostic, slug: &str, is_producer: bool) -> Diag
     ))
 }
 
-/// The checkpoint of a source would be committed before the sinks have its rows, so a batch could
-/// be lost between two parts. A new part would also start without a checkpoint.
-fn incremental_source(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
-    let is_incremental = |source: &&ResolvedEndpoint| {
-        source.since.is_some() || source.is_stream || source.is_unbounded
-    };
-    let source = whole.checker.endpoints.iter().find(is_incremental)?;
+/// The checkpoint of a stream also holds its watermark and its open windows, which a table cannot
+/// pass on to the next part.
+fn streaming_source(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
+    let mut sources = whole.checker.endpoints.iter();
+    let source = sources.find(|source| source.is_stream || source.is_unbounded)?;
 
     Some(cannot_materialize(
         source.span.clone(),
-        "a scenario with `since=` or a stream cannot materialize a step",
+        "a stream cannot materialize a step",
         "split the scenario: append the step to a Delta table with a `@sink`, and read that table \
-         incrementally in a second scenario",
+         as a stream in a second scenario",
     ))
 }
 
-/// An append recognizes a batch by its inputs. Adding or removing the cut replaces them, so the
-/// last batch would be appended again. All other modes are idempotent.
+/// Without a checkpoint or an interval, an append recognizes a batch by its inputs. A stored step
+/// whose rows have not changed is no new batch, and adding the cut would repeat the last one.
 fn appending_sink(whole: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
+    if whole.checker.scenario.interval.is_some() || has_checkpoint(whole) {
+        return None;
+    }
     let mut sinks = whole.sinks.sinks.iter().map(|sink| &sink.endpoint);
     let sink = sinks.find(|sink| sink.mode == SinkMode::Append)?;
 
     Some(cannot_materialize(
         sink.span.clone(),
-        "a scenario with `mode=append` cannot materialize a step",
-        "use `mode=merge` or `mode=replace`; or split the scenario: write the step to a file with \
-         a `@sink`, and append it in a second scenario",
+        "a scenario with `mode=append` needs `since=` or `@interval` to materialize a step",
+        "add one of them, or use `mode=merge` or `mode=replace`; or split the scenario: write the \
+         step to a file with a `@sink`, and append it in a second scenario",
     ))
+}
+
+fn has_checkpoint(scenario: &CheckedScenario<'_, '_>) -> bool {
+    let mut sources = scenario.checker.endpoints.iter();
+    sources.any(|source| source.since.is_some())
+}
+
+/// After a failure, a part reads several batches of a step at once. Finds a sink for which the
+/// table of the step would then have other rows than its sources.
+fn changed_batches(
+    whole: &CheckedScenario<'_, '_>,
+    producer: &CheckedScenario<'_, '_>,
+) -> Option<Diagnostic> {
+    let stored = &producer.sinks.sinks.first()?.endpoint;
+    if stored.mode == SinkMode::Overwrite {
+        return None;
+    }
+
+    // A log has no updates, so an appended table holds the same rows.
+    let is_log = |source: &ResolvedEndpoint, node: &SourceNode| {
+        let contract = node.contract.as_ref().map(|binding| &binding.contract);
+        matches!(source.since, Some(SinceArgument::Last))
+            && contract.is_none_or(|contract| contract.primary_key().is_none())
+    };
+    let endpoints = producer.checker.endpoints.iter();
+    let has_updates = endpoints
+        .zip(source_nodes(producer))
+        .any(|(source, (_, node))| source.since.is_some() && !is_log(source, node));
+
+    let mut sinks = whole.sinks.sinks.iter();
+    sinks.find_map(|sink| {
+        let (message, help) = match (stored.mode, sink.endpoint.mode) {
+            _ if sink.node.as_ref()?.route == RowRoute::Invalid => return None,
+            _ if sink.endpoint.per_batch => (
+                "has `per_batch=true`, but could get several batches of a materialized step at once",
+                "remove `@materialize`",
+            ),
+            (SinkMode::Merge, SinkMode::Append | SinkMode::History) => (
+                "needs every version of a row, but `@materialize(since=…)` keeps only the latest",
+                "remove `since=` from `@materialize` if all sinks append; or write this sink in a \
+                 scenario of its own",
+            ),
+            (SinkMode::Append, mode) if mode != SinkMode::Append && has_updates => (
+                "could get several versions of a row from a materialized step",
+                "store the latest version of each row: write `@materialize(key=…, since=…)` with \
+                 the `@key` of the source and a cursor column, such as `updated_at`",
+            ),
+            _ => return None,
+        };
+
+        let message = format!("`{}` {message}", sink.name);
+        Some(cannot_materialize(sink.endpoint.span.clone(), message, help))
+    })
+}
+
+/// The sources of a scenario with their names, in order.
+fn source_nodes<'s>(scenario: &'s CheckedScenario<'_, '_>) -> Vec<(&'s str, &'s SourceNode)> {
+    let nodes = scenario.checker.nodes.iter();
+    nodes
+        .filter_map(|node| match &node.kind {
+            NodeKind::Source(source) => Some((node.name.as_str(), source)),
+            NodeKind::Rows(_) | NodeKind::Query(_) => None,
+        })
+        .collect()
+}
+
+/// Finds a source that a part selects by other bounds than the whole scenario. Its intervals would
+/// not become stale after the same changes.
+fn changed_time_range(
+    whole: &CheckedScenario<'_, '_>,
+    part: &CheckedScenario<'_, '_>,
+) -> Option<Diagnostic> {
+    let uncut_sources = source_nodes(whole);
+
+    source_nodes(part).into_iter().find_map(|(name, cut)| {
+        let (_, uncut) = uncut_sources.iter().find(|(other, _)| *other == name)?;
+        let is_same = cut.location.has_placeholder("${start}")
+            || cut.is_confined_to_interval == uncut.is_confined_to_interval
+                && cut.time_columns == uncut.time_columns
+                && cut.lookahead == uncut.lookahead;
+        let view = whole.checker.views.iter().find(|view| view.name == name)?;
+
+        (!is_same).then(|| {
+            cannot_materialize(
+                view.span.clone(),
+                format!("`@materialize` separates `{name}` from its condition on the interval"),
+                "select its rows by `$start` and `$end` in or before the materialized step",
+            )
+        })
+    })
+}
+
+/// Finds a merge of intervals whose `order=` is inferred from a source or a step of another part.
+/// With `since=`, the table of the step applies that order instead.
+fn changed_order(
+    whole: &CheckedScenario<'_, '_>,
+    rest: &CheckedScenario<'_, '_>,
+) -> Option<Diagnostic> {
+    if has_checkpoint(whole) {
+        return None;
+    }
+
+    std::iter::zip(&whole.sinks.sinks, &rest.sinks.sinks).find_map(|(uncut, cut)| {
+        let is_same = uncut.node.as_ref()?.mode.order() == cut.node.as_ref()?.mode.order();
+
+        (!is_same).then(|| {
+            cannot_materialize(
+                uncut.endpoint.span.clone(),
+                format!(
+                    "`@materialize` could change which version of a row `{}` keeps",
+                    uncut.name
+                ),
+                "declare the order in the contract of the sink: \
+                 `@key(…, duplicates=keep_last, order=…)`",
+            )
+        })
+    })
 }
 
 /// Finds a sink that may retract other rows than in the whole scenario. The last part only sees
@@ -156,9 +292,9 @@ fn changed_retractions(
                     "`@materialize` could change which rows `{}` retracts",
                     uncut.name
                 ),
-                "add `retract=false` if a stored row may stay when its update is filtered out; or \
-                 split the scenario: write the unfiltered rows with `@sink(NAME, key=…)`, and \
-                 filter them in a second scenario",
+                "materialize a step before the first one that can drop or quarantine rows, with \
+                 `key=` (with `@interval`, add `retract=true` to the sink instead); or add \
+                 `retract=false` if a stored row may stay when its update is dropped",
             )
         })
     })
@@ -272,17 +408,30 @@ fn lossy_storage(producer: &CheckedScenario<'_, '_>) -> Option<Diagnostic> {
         ))
     };
 
-    let is_lossless = matches!(
-        node.location.format,
-        StorageFormat::Parquet { .. } | StorageFormat::Arrow
-    );
-    if !is_lossless || sink.endpoint.mode != SinkMode::Overwrite || !node.partition.is_empty() {
+    // The environment can override the sink, but not how the later parts read it.
+    let (format, mode) = (&node.location.format, sink.endpoint.mode);
+    let is_delta = *format == StorageFormat::Delta;
+    let is_file = matches!(format, StorageFormat::Parquet { .. } | StorageFormat::Arrow);
+    let (is_lossless, storage) = match tag.args.text("mode") {
+        Some("merge") => (is_delta && mode == SinkMode::Merge, "a Delta table"),
+        Some(_) => (is_delta && mode == SinkMode::Append, "a Delta table"),
+        None => (
+            is_file && mode == SinkMode::Overwrite,
+            "a Parquet or Arrow file",
+        ),
+    };
+    if !is_lossless || !node.partition.is_empty() {
         return error(
-            format!(
-                "`{}` must be stored in one Parquet or Arrow file",
-                step.name
-            ),
-            "write `type=parquet`; for another kind of storage, add a `@sink` below the step",
+            format!("`{}` must be stored in {storage}", step.name),
+            "remove `type=`, or the override of the environment; for another kind of storage, add \
+             a `@sink` below the step",
+        );
+    }
+
+    if mode != SinkMode::Overwrite && !has_checkpoint(producer) {
+        return error(
+            format!("`{}` reads no source with `since=`", step.name),
+            "remove `since=` from `@materialize`",
         );
     }
 
@@ -337,15 +486,12 @@ fn changed_reference(
 
 /// The names of the sources that have this contract.
 fn sources_of<'s>(scenario: &'s CheckedScenario<'_, '_>, contract: &str) -> Vec<&'s str> {
-    let nodes = scenario.checker.nodes.iter();
-    nodes
-        .filter(|node| match &node.kind {
-            NodeKind::Source(source) => {
-                let binding = source.contract.as_ref();
-                binding.is_some_and(|binding| binding.contract.name == contract)
-            }
-            NodeKind::Rows(_) | NodeKind::Query(_) => false,
+    source_nodes(scenario)
+        .into_iter()
+        .filter(|(_, source)| {
+            let binding = source.contract.as_ref();
+            binding.is_some_and(|binding| binding.contract.name == contract)
         })
-        .map(|node| node.name.as_str())
+        .map(|(name, _)| name)
         .collect()
 }

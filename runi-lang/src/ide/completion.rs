@@ -420,6 +420,7 @@ impl<'d> Completer<'d> {
             | ("window" | "freshness", "on", _)
             | ("sink" | "window", "by" | "partition", _)
             | ("sink" | "materialize", "key", _)
+            | ("materialize", "since", _)
             | ("min_group", "of", _)
             | ("renamed_from", "to", _) => self.with_scope(|this, scope| {
                 scope

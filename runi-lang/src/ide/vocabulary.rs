@@ -122,7 +122,7 @@ const TAGS: &[TagHelp] = &[
     tag_help("min_group", "of", "Suppresses groups with fewer members."),
     tag_help(
         "materialize",
-        "name type path contract key",
+        "name type path contract key since",
         "Stores the rows of a step as a dataset, so that the step runs on its own.",
     ),
     tag_help("version", "", "States the major, minor and patch version."),

@@ -4,13 +4,20 @@
 //! of the scenario and all of its sinks. Every source and step belongs to exactly one part, so no
 //! row is quarantined twice, and only the rows of materialized steps pass from one part to another.
 //! `check::materialized` verifies what depends on contracts and on the environment.
+//!
+//! | The step | Its dataset | Later parts read |
+//! |---|---|---|
+//! | is in a scenario with `@interval` | a file for each interval | the file of their interval |
+//! | depends on a source with `since=` | a Delta table that it appends to | `since=last` |
+//! | has `@materialize(since=COLUMN)` | a Delta table that it merges into | `since=COLUMN` |
+//! | otherwise | a file that it overwrites | all rows |
 
 use super::args::{TagNode, text};
 use super::context::LowerContext;
 use super::implicit::{argument, expand_sink_name};
 use crate::ast::{
     QualityTag, ScenarioDef, SinkRoute, SinkTag, SourceTag, Spanned, SpannedSql, StepAction,
-    StepUse, TagArgs, TitledSql,
+    StepUse, TagArg, TagArgs, TitledSql,
 };
 use rowan::TextRange;
 use runi_model::diagnostic::Diagnostic;
@@ -20,7 +27,8 @@ use runi_model::name::{dataset_name, slug, snake_case};
 use runi_model::sql::{counted_views, table_names};
 use std::collections::BTreeSet;
 
-/// The arguments of a sink that cannot change which rows its readers get.
+/// The arguments of a sink that cannot change which rows its readers get, and the cursor of these
+/// readers.
 const ARGUMENTS: &[&str] = &[
     "name",
     "type",
@@ -29,6 +37,7 @@ const ARGUMENTS: &[&str] = &[
     "key",
     "compression",
     "encryption_key",
+    "since",
 ];
 
 /// Reads `@materialize`.
@@ -103,16 +112,12 @@ fn unsupported(scenario: &ScenarioDef) -> Option<(&'static str, &'static str)> {
             "a scenario without a sink cannot materialize a step",
             "add a `@sink`, or write `@sink` instead of `@materialize`",
         ))
-    } else if scenario.interval.is_some()
-        || scenario.window.is_some()
-        || scenario.sources.iter().any(is_previous)
-    {
-        // The guards of an incremental load compare its inputs with those of earlier loads, which
-        // the cut would hide.
+    } else if scenario.window.is_some() || scenario.sources.iter().any(is_previous) {
+        // Their rows depend on earlier runs, which a part cannot commit together with the sinks.
         Some((
-            "a scenario with `@interval`, `@window` or `type=previous` cannot materialize a step",
-            "split the scenario: write the step to a Delta table with a `@sink`, and read it by \
-             name in a second scenario; both need the `@interval`, if there is one",
+            "a scenario with `@window` or `type=previous` cannot materialize a step",
+            "split the scenario: write the step with a `@sink`, and read it by name in a second \
+             scenario",
         ))
     } else {
         None
@@ -137,12 +142,24 @@ struct View<'s> {
     input: Option<usize>,
     /// All views that it may read. They have lower indexes.
     reads: BTreeSet<usize>,
+    /// Whether it is a source with `since=`, or may depend on one.
+    is_incremental: bool,
     part: Option<Part>,
 }
 
 impl View<'_> {
     fn materialize(&self) -> Option<&Spanned<TagArgs>> {
         self.step?.materialize.as_ref()
+    }
+
+    /// The `since=` with which other parts read it. `None` if they read all of its rows.
+    fn since(&self) -> Option<TagArg> {
+        let tag = self.materialize()?;
+
+        cursor(&tag.value).cloned().or_else(|| {
+            self.is_incremental
+                .then(|| argument("since", "last", tag.range))
+        })
     }
 }
 
@@ -168,6 +185,7 @@ impl<'s> Cut<'s> {
             step: None,
             input: None,
             reads: BTreeSet::new(),
+            is_incremental: source.args.named("since").is_some(),
             part: None,
         };
         let mut cut = Self {
@@ -209,12 +227,16 @@ impl<'s> Cut<'s> {
             reads.extend(tables.iter().filter_map(|(name, _)| self.find(name)));
         }
 
+        let mut read_views = reads.iter().filter_map(|read| self.views.get(*read));
+        let is_incremental = read_views.any(|view| view.is_incremental);
+
         View {
             name: step.view().to_owned(),
             range: step.alias.as_ref().unwrap_or(&step.name).range,
             step: Some(step),
             input,
             reads,
+            is_incremental,
             part: None,
         }
     }
@@ -434,9 +456,26 @@ impl<'s> Cut<'s> {
     /// The arguments of `@materialize`, with its defaults.
     fn sink_arguments(&self, view: &View<'_>, tag: &Spanned<TagArgs>) -> TagArgs {
         let mut args = tag.value.clone();
-        let dataset = self.dataset_name(view, tag);
+        args.items.retain(|arg| !is_since(arg));
+
         // The default type of the environment may not preserve all values, or the order of rows.
-        for (name, value) in [("name", dataset.as_str()), ("type", "parquet")] {
+        let storage: &[(&str, &str)] = if cursor(&tag.value).is_some() {
+            // A cursor does not see deletes, so the table keeps each row that the sinks keep.
+            &[("type", "delta"), ("mode", "merge"), ("retract", "false")]
+        } else if view.is_incremental {
+            &[("type", "delta"), ("mode", "append")]
+        } else {
+            &[("type", "parquet")]
+        };
+
+        let dataset = self.dataset_name(view, tag);
+        let mut defaults = vec![("name", dataset.as_str())];
+        defaults.extend_from_slice(storage);
+        if self.scenario.interval.is_some() && !args.has_location() {
+            defaults.push((SinkTag::PER_INTERVAL, "true"));
+        }
+
+        for (name, value) in defaults {
             if args.named(name).is_none() {
                 args.items.push(argument(name, value, tag.range));
             }
@@ -498,6 +537,9 @@ impl<'s> Cut<'s> {
             quality,
             asserts: asserts.map(|(assert, _)| (*assert).clone()).collect(),
             alerts: scenario.alerts.clone(),
+            interval: scenario.interval.clone(),
+            interval_zone: scenario.interval_zone.clone(),
+            lookback: scenario.lookback,
             schedule: scenario.schedule.clone(),
             retry: scenario.retry.clone(),
             timeout: scenario.timeout.clone(),
@@ -570,10 +612,13 @@ impl<'s> Cut<'s> {
             let tag = view.materialize()?;
             let producer = slug(&self.producer_name(view));
             let dataset = format!("{producer}.{}", self.dataset_name(view, tag));
+
+            let mut args = TagArgs::default();
+            args.items.extend(view.since());
             Some(SourceTag {
                 name: Some(Spanned::new(view.name.clone(), view.range)),
                 dataset: Some(Spanned::new(dataset, view.range)),
-                args: TagArgs::default(),
+                args,
                 releases: Vec::new(),
                 damaged: false,
                 range: tag.range,
@@ -591,6 +636,16 @@ impl<'s> Cut<'s> {
 fn mentions_input(sql: &SpannedSql) -> bool {
     let mut words = sql.text.split(|c: char| !c.is_alphanumeric() && c != '_');
     words.any(|word| word.eq_ignore_ascii_case("input"))
+}
+
+/// The `since=COLUMN` of `@materialize`. `since=last` is the default for an incremental step.
+fn cursor(args: &TagArgs) -> Option<&TagArg> {
+    let mut items = args.items.iter();
+    items.find(|arg| is_since(arg) && arg.value.value.as_str() != "last")
+}
+
+fn is_since(arg: &TagArg) -> bool {
+    arg.name.as_ref().is_some_and(|name| name.value == "since")
 }
 
 fn is_previous(source: &SourceTag) -> bool {

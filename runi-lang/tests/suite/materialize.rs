@@ -14,6 +14,13 @@ Contract: Row
 Contract: Id
   id  int64  @required
 
+Contract: Version
+  @key(id, duplicates=keep_last, order=n)
+
+  id   int64  @required
+  n    int64  @required
+  day  date   @required
+
 Contract: Child
   @references(id, Row.id)
 
@@ -179,9 +186,8 @@ fn cuts_that_could_change_rows_are_rejected() {
     let from_rows = "@step(name=Again)\n    @do select * from rows";
     let counts = "@assert \"all\": rows(Second) = valid(rows)";
     let after_inputs = "@schedule(after=inputs)";
-    let daily = "@sink(type=csv, path=\"out/${start}.csv\")";
     let quality = "@quality(max_invalid=1%)";
-    let since = "@source(type=csv, path=\"rows.csv\", contract=Id, since=last) as rows";
+    let stream = "@source(type=csv, path=\"rows.csv\", contract=Id, stream=true) as rows";
     let append = "@sink(result, mode=append)";
     let previous = "@source(type=previous, sink=result, contract=Row) as earlier";
     let (declared, child) = (
@@ -199,11 +205,10 @@ fn cuts_that_could_change_rows_are_rejected() {
         (&[ROWS, FIRST, tag, from_rows, sink], "need `rows`"),
         (&[ROWS, FIRST, tag, SECOND, sink, counts], "need `rows`"),
         (&[previous, FIRST, tag, declared], "`type=previous`"),
-        (&[ROWS, "@interval(day)", FIRST, tag, daily], "`@interval`"),
         (&[ROWS, FIRST, tag, sink, SECOND, tag], "no sink depends"),
         (&[ROWS, quality, FIRST, tag, sink], "would miss"),
         (&[ROWS, FIRST, tag], "without a sink"),
-        (&[since, FIRST, tag, append], "`since=`"),
+        (&[stream, FIRST, tag, append], "a stream"),
         (&[ROWS, FIRST, tag, append], "`mode=append`"),
         (
             &[ROWS, after_inputs, FIRST, tag, sink],
@@ -214,6 +219,85 @@ fn cuts_that_could_change_rows_are_rejected() {
         (&[ROWS, FIRST, "@materialize(type=csv)", sink], "Parquet"),
         (&[ROWS, FIRST, "@materialize(contract=Id)", sink], "columns"),
         (&[PEOPLE, FIRST, masked, hashed], "masked values"),
+    ];
+    for &(lines, message) in cases {
+        let (_, report) = check_with("", lines);
+        assert_errors(&report, &["E0437"], message);
+        assert!(shown(&report).contains(message), "{}", shown(&report));
+    }
+}
+
+const NEW_ROWS: &str = "@source(type=csv, path=\"rows.csv\", contract=Row, since=n) as rows";
+const VERSIONS: &str = "@source(type=csv, path=\"rows.csv\", contract=Version) as rows";
+const COPIED: &str = "@step(name=First)\n    @do select * from rows";
+const OF_THE_DAY: &str = "@step(name=Today)\n    @do keep where day >= $start and day < $end";
+
+#[test]
+fn the_dataset_of_a_step_is_loaded_like_its_scenario() {
+    let (tag, append) = ("@materialize", "@sink(result, mode=append)");
+    let merged = "@materialize(key=id, since=n)";
+    let merge = "@sink(result, key=id, mode=merge)";
+    let interval = "@interval(day, lookback=2)";
+    let lookup = "@source(type=csv, path=\"other.csv\", contract=Id) as ids";
+    let known = "@step(name=Known)\n    @do select id from ids";
+    let joined = "@step(name=Joined)\n    @do select id, n from rows join Known using (id)";
+
+    // The path of the dataset, and whether the last part reads only its new rows.
+    let cases: &[(&[&str], &str, bool)] = &[
+        (
+            &[VERSIONS, interval, OF_THE_DAY, tag, append],
+            "out/Load_today/${start}.parquet",
+            false,
+        ),
+        (&[NEW_ROWS, FIRST, tag, append], "out/Load_first", true),
+        (
+            &[NEW_ROWS, COPIED, merged, SECOND, merge],
+            "out/Load_first",
+            true,
+        ),
+        (
+            &[NEW_ROWS, lookup, known, tag, joined, append],
+            "out/Load_known.parquet",
+            false,
+        ),
+    ];
+    for &(lines, path, is_incremental) in cases {
+        let [producer, rest] = &pipelines("", lines, &[])[..] else {
+            panic!("expected two parts");
+        };
+
+        let mut sources = rest.sources().map(|(_, source)| source);
+        let stored = sources.find(|it| it.is_materialized_step).unwrap();
+        assert_eq!(sink_paths(producer), [path]);
+        assert_eq!(stored.location.path, path);
+        assert_eq!(stored.reads_only_new(), is_incremental, "{path}");
+        assert_eq!(producer.lookback, rest.lookback);
+    }
+}
+
+#[test]
+fn cuts_that_could_change_incremental_loads_are_rejected() {
+    let (tag, append) = ("@materialize", "@sink(result, mode=append)");
+    let merged = "@materialize(key=id, since=n)";
+    let merge = "@sink(result, key=id, mode=merge)";
+    let per_batch = "@sink(result, mode=append, per_batch=true)";
+    let interval = "@interval(day)";
+    let daily = "@source(type=csv, path=\"${start}.csv\", contract=Version) as rows";
+    let shifted = "@step(name=First)\n    @do select id + 1 as id, n from rows";
+    let any_key = "@sink(result, key=id, mode=merge, retract=false)";
+
+    let cases: &[(&[&str], &str)] = &[
+        (&[NEW_ROWS, COPIED, tag, merge], "several versions"),
+        (&[NEW_ROWS, COPIED, merged, append], "every version"),
+        (&[NEW_ROWS, shifted, merged, any_key], "of its source"),
+        (&[NEW_ROWS, FIRST, merged, merge], "retracts"),
+        (&[NEW_ROWS, FIRST, tag, per_batch], "`per_batch=true`"),
+        (&[ROWS, COPIED, merged, merge], "reads no source"),
+        (&[daily, interval, COPIED, tag, merge], "which version"),
+        (
+            &[VERSIONS, interval, COPIED, tag, OF_THE_DAY, append],
+            "separates `rows`",
+        ),
     ];
     for &(lines, message) in cases {
         let (_, report) = check_with("", lines);

@@ -63,6 +63,7 @@ impl Fixture {
             deletes: DeletePolicy {
                 allows_empty: false,
                 allows_overlap: false,
+                protects_intervals: false,
             },
             ..DatasetSpec::anonymous(self.mode.clone())
         };

@@ -188,6 +188,7 @@ impl Table {
             deletes: DeletePolicy {
                 allows_empty: false,
                 allows_overlap: false,
+                protects_intervals: false,
             },
             resolution: load.resolution,
             ..DatasetSpec::anonymous(load.mode.clone())

@@ -32,7 +32,7 @@ mod window;
 pub(crate) use filter::{NewRowFilter, OldRecords};
 pub(super) use hasher::hash_columns;
 pub(super) use position::{NULL, Position, position_scale, positions};
-pub(super) use source::{IncrementalSource, SourceCheckpoint, SourceSettings};
+pub(super) use source::{IncrementalSource, OTHER_PARTS, SourceCheckpoint, SourceSettings};
 
 use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;

@@ -36,6 +36,8 @@ use std::sync::Arc;
 
 const OTHER_TABLE: &str = "is not the table that earlier runs have read";
 const OTHER_CURSOR: &str = "was read by earlier runs with another `since=`, name or cursor type";
+pub(in crate::run) const OTHER_PARTS: &str =
+    "is not what earlier runs have read, because `@materialize` was added, moved or removed";
 const REWOUND: &str = "has lost or replaced the newest rows that earlier runs have read, as after \
      a restore or a truncate";
 const FUTURE_MARK: &str = "has a low-water mark in the future, because the clock was ahead in an \
@@ -58,6 +60,9 @@ pub(crate) struct SourceCheckpoint {
     /// How far a cursor has followed each dataset that Runi writes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     upstream: Vec<WritePosition>,
+    /// See [`SourceNode::is_materialized_step`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::run) is_materialized_step: bool,
 }
 
 impl SourceCheckpoint {
@@ -171,6 +176,13 @@ impl SourceSettings<'_> {
         status: &SourceStatus,
     ) -> Option<&'static str> {
         let Some(stored) = stored else {
+            // The tables have the rows of this source, which have reached them through another.
+            if self.stored.is_some() && source.is_materialized_step
+                || self.orphans().any(|orphan| orphan.is_materialized_step)
+            {
+                return Some(OTHER_PARTS);
+            }
+
             // A new source with `since=last` is harmless, because files are known by their paths.
             let may_be_renamed = source.since.is_some() && self.stored.is_some()
                 || self.orphans().any(|orphan| orphan.cursor.is_some());
@@ -455,6 +467,7 @@ impl IncrementalSource {
             version,
             cursor,
             upstream: self.upstream.positions.clone(),
+            is_materialized_step: self.source.is_materialized_step,
         }))
     }
 

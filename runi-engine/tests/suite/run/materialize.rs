@@ -273,3 +273,305 @@ fn upserts_keep_their_rows_when_the_tag_is_added_or_removed() {
         }
     }
 }
+
+const LOAD: &str = "features/load.dsl";
+const RESULT: &str = "out/result";
+
+const CHANGES: &str = "\
+Contract: Event
+  id       int64  @required
+  n        int64  @required @range(min=0)
+  version  int64  @required
+
+Contract: Order
+  @key(id)
+
+  id       int64  @required
+  n        int64  @required @range(min=0)
+  version  int64  @required
+
+Contract: Latest
+  @key(id, duplicates=keep_last)
+
+  id       int64  @required
+  n        int64  @required
+  version  int64  @required
+
+Contract: Visit
+  id   int64  @required
+  day  date   @required
+";
+
+/// The `id` and `n` of the rows that change between two runs. The last step drops a row whose `n`
+/// is 0, and the source rejects a negative one.
+const BATCHES: [&[(i64, i64)]; 4] = [
+    &[(1, 10), (2, 20)],
+    &[(1, 11), (3, 30)],
+    &[(1, 0), (2, 21), (4, -1)],
+    &[(1, 12), (3, 0)],
+];
+
+/// A scenario that loads [`BATCHES`] incrementally.
+struct Load {
+    source: &'static str,
+    tag: &'static str,
+    sink: &'static str,
+}
+
+const NEW_FILES: &str = r#"type=csv, path="in/*.csv", contract=Event, since=last"#;
+const NEW_KEYED_FILES: &str = r#"type=csv, path="in/*.csv", contract=Order, since=last"#;
+const NEW_ROWS: &str = r#"type=csv, path="orders.csv", contract=Order, since=version"#;
+
+const APPENDED_FILES: Load = Load {
+    source: NEW_FILES,
+    tag: "@materialize",
+    sink: "mode=append",
+};
+
+const CHECKPOINTED_LOADS: [Load; 5] = [
+    APPENDED_FILES,
+    Load {
+        source: NEW_FILES,
+        tag: "@materialize",
+        sink: "contract=Latest, mode=merge",
+    },
+    Load {
+        source: NEW_KEYED_FILES,
+        tag: "@materialize(key=id, since=version)",
+        sink: "key=id, mode=merge",
+    },
+    Load {
+        source: NEW_ROWS,
+        tag: "@materialize",
+        sink: "mode=append",
+    },
+    Load {
+        source: NEW_ROWS,
+        tag: "@materialize(key=id, since=version)",
+        sink: "key=id, mode=merge",
+    },
+];
+
+impl Load {
+    fn feature(&self, tag: &str) -> String {
+        let Self { source, sink, .. } = self;
+        format!(
+            "Feature: Loads
+
+Scenario: Load
+  @source({source}) as changes
+  @step(name=Doubled)
+    @do   select id, n + n as n, version from changes
+    {tag}
+  @step(name=Positive)
+    @do   keep where n > 0
+  @sink(result, {sink})
+"
+        )
+    }
+
+    /// The workspaces with and without the tag.
+    fn fixtures(&self) -> [Fixture; 2] {
+        [self.tag, ""].map(|tag| load_fixture(&self.feature(tag)))
+    }
+}
+
+fn load_fixture(feature: &str) -> Fixture {
+    Fixture::new(&[("contracts/all.contract", CHANGES), (LOAD, feature)])
+}
+
+/// Delivers a batch as a new file, and as an update of the table `orders.csv`.
+fn deliver(fixture: &Fixture, batch: usize) {
+    let (mut file, mut table) = (String::new(), BTreeMap::new());
+    for (at, rows) in BATCHES.iter().enumerate().take(batch + 1) {
+        file.clear();
+        for (position, (id, n)) in rows.iter().enumerate() {
+            let line = format!("{id},{n},{}\n", at * 10 + position);
+            file.push_str(&line);
+            table.insert(*id, line);
+        }
+    }
+
+    let table: String = table.into_values().collect();
+    fixture.write(&format!("in/{batch}.csv"), format!("id,n,version\n{file}"));
+    fixture.write("orders.csv", format!("id,n,version\n{table}"));
+}
+
+fn result(fixture: &Fixture) -> Vec<BTreeMap<String, Option<String>>> {
+    let mut rows = fixture.table(RESULT);
+    rows.sort();
+    rows
+}
+
+#[test]
+fn incremental_loads_keep_their_rows_across_crashes_between_the_parts() {
+    let histories: [&[usize]; 3] = [&[], &[1], &[0, 1, 2]];
+
+    for load in &CHECKPOINTED_LOADS {
+        let uncut = load_fixture(&load.feature(""));
+        let mut expected = Vec::new();
+        for batch in 0..BATCHES.len() {
+            deliver(&uncut, batch);
+            uncut.run_all().succeeds();
+            expected.push(result(&uncut));
+        }
+
+        let feature = load.feature(load.tag);
+        for crashes in histories {
+            let cut = load_fixture(&feature);
+            for (batch, rows) in expected.iter().enumerate() {
+                deliver(&cut, batch);
+                if crashes.contains(&batch) {
+                    cut.run_scenario("load-doubled").succeeds();
+                    continue;
+                }
+
+                cut.run_all().succeeds();
+                assert_eq!(&result(&cut), rows, "{feature}{crashes:?} {batch}");
+            }
+
+            cut.request().force().run().succeeds();
+            assert_eq!(result(&cut), result(&uncut), "{feature}{crashes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_checkpoint_needs_a_full_refresh_when_the_tag_is_added_or_removed() {
+    for load in &CHECKPOINTED_LOADS {
+        let [cut, uncut] = load.fixtures();
+        cut.write(LOAD, load.feature(""));
+        for fixture in [&cut, &uncut] {
+            deliver(fixture, 0);
+            fixture.run_all().succeeds();
+        }
+
+        // The second time, the table of the step is left from the first.
+        for tag in [load.tag, "", load.tag] {
+            cut.write(LOAD, load.feature(tag));
+            let stored = cut.contents(RESULT);
+
+            let message = ["E0846", "`@materialize`", "`runi run load --full-refresh`"];
+            cut.run_all().fails().errors_contain(&message);
+            assert_eq!(cut.contents(RESULT), stored);
+
+            cut.request().select("load").full_refresh().run().succeeds();
+            assert_eq!(result(&cut), result(&uncut));
+        }
+    }
+}
+
+#[test]
+fn accepting_gaps_continues_an_append_when_the_tag_is_added_or_removed() {
+    let load = APPENDED_FILES;
+    let [cut, uncut] = load.fixtures();
+
+    for (batch, tag) in ["", load.tag, "", load.tag].into_iter().enumerate() {
+        cut.write(LOAD, load.feature(tag));
+        if batch > 0 {
+            cut.request().accept_gaps().run().succeeds();
+        }
+
+        for fixture in [&cut, &uncut] {
+            deliver(fixture, batch);
+            fixture.run_all().succeeds();
+        }
+        assert_eq!(result(&cut), result(&uncut), "{batch}");
+    }
+}
+
+#[test]
+fn a_full_refresh_of_a_stored_step_appends_no_row_again() {
+    let [cut, _] = APPENDED_FILES.fixtures();
+    deliver(&cut, 0);
+    cut.run_all().succeeds();
+    let rows = result(&cut);
+
+    let refresh = cut.request().select("load-doubled").full_refresh();
+    refresh.run().succeeds();
+
+    assert!(cut.run_all().errors.contains("`--full-refresh`"));
+    assert_eq!(result(&cut), rows);
+}
+
+#[test]
+fn intervals_keep_their_rows_across_backfills_and_edits_of_the_tag() {
+    const TAG: &str = "@materialize";
+    // The tag, the day whose file gets this batch, and the first day of the run.
+    let history = [
+        ("", 2, 0, 2),
+        (TAG, 3, 1, 3),
+        // A backfill, and a correction.
+        (TAG, 1, 2, 1),
+        (TAG, 2, 3, 1),
+        ("", 3, 0, 1),
+        (TAG, 1, 1, 1),
+    ];
+
+    for sink in ["mode=append", "key=id, mode=merge"] {
+        let load = Load {
+            source: r#"type=csv, path="days/${start}.csv", contract=Event"#,
+            tag: TAG,
+            sink,
+        };
+        let feature = |tag: &str| {
+            let feature = load.feature(tag);
+            feature.replace("as changes", "as changes\n  @interval(day)")
+        };
+        let (cut, uncut) = (load_fixture(""), load_fixture(&feature("")));
+
+        let mut last: u8 = 0;
+        for (tag, day, batch, first) in history {
+            last = last.max(day);
+            let (start, end) = (format!("2026-01-0{first}"), format!("2026-01-0{last}"));
+            cut.write(LOAD, feature(tag));
+            for fixture in [&cut, &uncut] {
+                deliver(fixture, batch);
+                let rows = fixture.text(&format!("in/{batch}.csv"));
+                fixture.write(&format!("days/2026-01-0{day}.csv"), rows);
+            }
+
+            // As if a run had crashed between the parts.
+            if !tag.is_empty() {
+                let request = cut.request().select("load-doubled");
+                request.backfill(&start, &start).run().succeeds();
+            }
+            for fixture in [&cut, &uncut] {
+                fixture.request().backfill(&start, &end).run().succeeds();
+            }
+            assert_eq!(result(&cut), result(&uncut), "{sink}: {day} {batch}");
+        }
+        assert!(cut.exists("out/Load_doubled/2026-01-02.parquet"));
+    }
+}
+
+#[test]
+fn a_purged_source_does_not_empty_a_stored_interval() {
+    let feature = r#"Feature: Loads
+
+Scenario: Load
+  @source(type=csv, path="visits.csv", contract=Visit) as visits
+  @interval(day, lookback=3)
+  @step(name=Today)
+    @do   keep where day >= $start and day < $end
+    @materialize
+  @sink(result, mode=append)
+"#;
+    // Both days stay within the lookback, even if midnight passes.
+    let today = chrono::Utc::now().date_naive();
+    let [purged, kept] = [2, 1].map(|days| today - chrono::Days::new(days));
+
+    for feature in [feature.replace("@materialize", ""), feature.to_owned()] {
+        let fixture = load_fixture(&feature);
+        fixture.write("visits.csv", format!("id,day\n1,{purged}\n2,{kept}\n"));
+        fixture.run_all().succeeds();
+
+        fixture.write("visits.csv", format!("id,day\n2,{kept}\n"));
+        fixture.run_all().fails().errors_contain(&["E0842"]);
+        assert_eq!(result(&fixture).len(), 2);
+
+        fixture.replace(LOAD, "mode=append", "mode=append, allow_empty=true");
+        fixture.run_all().succeeds();
+        assert_eq!(result(&fixture).len(), 1);
+    }
+}

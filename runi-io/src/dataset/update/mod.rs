@@ -678,6 +678,7 @@ impl StateUpdate {
 
         let (stored, loaded) = (previous.rows, record.rows);
         let has_other_basis = previous.has_other_basis(record.basis());
+        let allows_purge = spec.deletes.allows_empty && !spec.deletes.protects_intervals;
         if has_same_sources == Some(false) && loaded < stored {
             Err(StateConflict::SourcesReplaced { stored, loaded })
         } else if has_other_basis && (1..stored).contains(&loaded) {
@@ -686,7 +687,7 @@ impl StateUpdate {
             Ok(())
         } else if previous.code != spec.code || has_other_basis {
             Err(StateConflict::WouldEmptyInterval { rows })
-        } else if versions.is_some() && !spec.deletes.allows_empty {
+        } else if versions.is_some() && !allows_purge {
             Err(StateConflict::IntervalPurged { rows })
         } else {
             Ok(())

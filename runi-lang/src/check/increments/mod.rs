@@ -199,6 +199,13 @@ impl<'c> IncrementAnalysis<'c, '_, '_> {
         view.map_or("", |view| view.name.as_str())
     }
 
+    /// Whether a view is a step with `@materialize`.
+    fn is_materialized(&self, view: usize) -> bool {
+        let at = view.checked_sub(self.checker.endpoints.len());
+        let step = at.and_then(|at| self.checker.scenario.steps.get(at));
+        step.is_some_and(|step| step.materialize.is_some())
+    }
+
     fn source_contract(&self, source: usize) -> Option<&'c Contract> {
         let name = self.view_name(source);
         self.checker.nodes.iter().find_map(|node| match &node.kind {

@@ -56,6 +56,13 @@ impl IncrementAnalysis<'_, '_, '_> {
             views.retain(|view| self.has_source_key(sink, &view.values));
         }
 
+        // Only a materialized step passes its keys on to the part with the sink.
+        let covered = views
+            .iter()
+            .filter(|view| self.has_stored_keys(view, &views));
+        let covered: BTreeSet<usize> = covered.map(|view| view.view).collect();
+        views.retain(|view| !covered.contains(&view.view));
+
         // The earliest view has every key that a later view with the same values has.
         let (first_view, losses) = retracted_losses(sink, identity);
         let mut seen = BTreeSet::new();
@@ -77,6 +84,20 @@ impl IncrementAnalysis<'_, '_, '_> {
         views.into_iter().map(|view| view.input).collect()
     }
 
+    /// Whether a later one of the `views` is materialized, and has all keys of `view`.
+    fn has_stored_keys(&self, view: &KeyView, views: &[KeyView]) -> bool {
+        let has_all_keys = |later: &KeyView| {
+            let is_lossless = self
+                .flow(later.view)
+                .is_some_and(|flow| flow.losses.values().all(|loss| loss.view <= view.view));
+
+            later.view > view.view && later.values == view.values && is_lossless
+        };
+
+        let mut stored = views.iter().filter(|it| self.is_materialized(it.view));
+        !self.reads_deletes(view.view) && stored.any(has_all_keys)
+    }
+
     /// Whether a view is a source with `deleted=`.
     pub(super) fn reads_deletes(&self, view: usize) -> bool {
         let endpoint = self.checker.endpoints.get(view);
@@ -85,7 +106,7 @@ impl IncrementAnalysis<'_, '_, '_> {
     }
 
     /// The keys of the sources that still identify the rows of a sink.
-    fn source_keys(&self, sink: &SinkFlow<'_>) -> Vec<&CompleteGroup> {
+    pub(super) fn source_keys(&self, sink: &SinkFlow<'_>) -> Vec<&CompleteGroup> {
         let flow = &sink.rows.flow;
         let groups = self.complete_groups.iter();
         groups

@@ -4,7 +4,7 @@ use super::flow::{
     ColumnFlow, CrossBatchOperator, IntervalPosition, LossKind, Remedy, ValueId, ids, reads,
 };
 use super::views::NamedFlow;
-use super::{Batching, CurrentStep, IncrementAnalysis, contract_of};
+use super::{Batching, CompleteGroup, CurrentStep, IncrementAnalysis, contract_of};
 use crate::ast::{SinkRoute, SinkTag};
 use crate::check::interval::{any_interval_glob, mentions_bounds};
 use crate::check::location::{ResolvedEndpoint, SinkMode};
@@ -13,7 +13,9 @@ use runi_model::contract::{DuplicatePolicy, OnFail};
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::connector_argument;
 use runi_model::diagnostics::quoted_list;
-use runi_model::diagnostics::sinks::{not_incremental, repeated_append, shared_by_intervals};
+use runi_model::diagnostics::sinks::{
+    cannot_materialize, not_incremental, repeated_append, shared_by_intervals,
+};
 use runi_model::diagnostics::streams::not_in_stream;
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{RowRoute, SinkNode, VALID_FROM};
@@ -129,6 +131,9 @@ impl IncrementAnalysis<'_, '_, '_> {
 
         let errors_before = self.checker.ctx.error_count();
         self.check_time_of_deletes(&sink, node);
+        if let Some(Some(input)) = inputs.get(at) {
+            self.check_merged_step(&sink, *input);
+        }
         match self.batching {
             Batching::Stream => return self.check_stream_options(&sink),
             Batching::Checkpoint if !sink.is_self_maintained() => self.check_new_rows(&sink, node),
@@ -153,6 +158,34 @@ impl IncrementAnalysis<'_, '_, '_> {
                 ctx.emit(error);
             }
         }
+    }
+
+    /// Reports a materialized step that is merged into its table, unless that table replicates the
+    /// source row by row. Any other merge would drop rows that the later parts have not read yet.
+    fn check_merged_step(&self, sink: &SinkFlow<'_>, input: usize) {
+        let is_merged_step = self.checker.scenario.part_of.is_some()
+            && self.is_materialized(input)
+            && self.batching == Batching::Checkpoint
+            && sink.is_upsert;
+        if !is_merged_step {
+            return;
+        }
+
+        let key = ids(&sink.key);
+        let is_key = |it: &&CompleteGroup| it.values == key && !self.reads_deletes(it.source);
+        if sink.rows.flow.increments.len() == 1 && self.source_keys(sink).iter().any(is_key) {
+            return;
+        }
+
+        self.checker.ctx.emit(cannot_materialize(
+            sink.span.clone(),
+            format!(
+                "with `since=`, the key of `{}` must be the `@key` of its source",
+                self.view_name(input)
+            ),
+            "materialize a step that has this key unchanged, and reads one incremental source \
+             without `deleted=`",
+        ));
     }
 
     /// Reports a history that does not take the time of a delete from the clock. In a change data

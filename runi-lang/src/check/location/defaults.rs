@@ -1,6 +1,7 @@
 //! The location of a sink that only has a name.
 
 use super::EffectiveArguments;
+use crate::ast::SinkTag;
 use crate::workspace::Environment;
 use runi_model::ir::{DataLocation, DatabaseSystem, KAFKA, POSTGRES, StorageFormat};
 use std::borrow::Cow;
@@ -14,6 +15,7 @@ pub(super) fn add_default_location(
     environment: &Environment,
     name: &str,
 ) {
+    let is_per_interval = arguments.remove(SinkTag::PER_INTERVAL).is_some();
     let defaults = &environment.datasets;
     let keeps_rows = text(arguments, "mode").is_some_and(|mode| mode != "overwrite");
     let has_type = arguments.contains_key("type");
@@ -43,6 +45,8 @@ pub(super) fn add_default_location(
         let is_directory = ty == "delta" || keeps_rows || arguments.contains_key("partition");
         let path = if is_directory {
             format!("{directory}/{name}")
+        } else if is_per_interval {
+            format!("{directory}/{name}/${{start}}.{}", extension(&ty))
         } else {
             format!("{directory}/{name}.{}", extension(&ty))
         };
