@@ -15,8 +15,8 @@ use crate::status::is_missing;
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
     DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadId,
-    LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StoredCheckpoint,
-    StoredColumn, StoredDataset, ValidationRecord,
+    LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StepDatasets,
+    StoredCheckpoint, StoredColumn, StoredDataset, ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
 use runi_io::sink::BatchIdentity;
@@ -145,6 +145,7 @@ pub(crate) fn dataset_spec_with_code(
         code: code.with_variables,
         definition: code.definition,
         upstream_code: BTreeSet::new(),
+        steps: step_datasets(pipeline, &StoredSources::default()),
         layout: layout(sink),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),
         is_quarantine: sink.route == RowRoute::Invalid,
@@ -166,6 +167,19 @@ pub(crate) fn dataset_spec_with_code(
         rewrites: None,
         is_erasure: false,
     }
+}
+
+/// See [`DatasetSpec::steps`].
+fn step_datasets(pipeline: &Pipeline, sources: &StoredSources) -> Option<StepDatasets> {
+    let mut steps = StepDatasets::default();
+    for (node, source) in pipeline.sources() {
+        let is_incremental = pipeline.interval.is_some() || source.reads_only_new();
+        if source.is_materialized_step && is_incremental {
+            let state = sources.states.get(&node.name)?.first()?;
+            steps.add(state, pipeline.bound_interval());
+        }
+    }
+    Some(steps)
 }
 
 /// See [`DatasetSpec::needs_checkpoint`].
@@ -382,9 +396,9 @@ impl Datasets {
     ) -> Result<Self, EngineError> {
         // A conflict of a sink is reported first, because it may also affect a source.
         let sources = check_sources(pipeline, options);
-        let unknown = BTreeSet::new();
-        let upstream_code = sources.as_ref().map_or(&unknown, |it| &it.upstream_code);
-        let mut datasets = Self::of_sinks(pipeline, options, keys, upstream_code)?;
+        let unknown = StoredSources::default();
+        let known = sources.as_ref().unwrap_or(&unknown);
+        let mut datasets = Self::of_sinks(pipeline, options, keys, known)?;
         datasets.sources = sources?;
 
         reject_abandoned_sources(pipeline, options)?;
@@ -395,7 +409,7 @@ impl Datasets {
         pipeline: &Pipeline,
         options: &RunOptions,
         keys: &MaskKeys,
-        upstream_code: &BTreeSet<Fingerprint>,
+        sources: &StoredSources,
     ) -> Result<Self, EngineError> {
         let mut by_sink = BTreeMap::new();
         // The directory of a stream keeps its state in a checkpoint file.
@@ -407,8 +421,7 @@ impl Datasets {
             sinks.sort_by_key(|sink| !appends_valid_rows(sink));
 
             for sink in sinks {
-                let dataset =
-                    SinkDataset::reconcile(pipeline, sink, options, keys, code, upstream_code)?;
+                let dataset = SinkDataset::reconcile(pipeline, sink, options, keys, code, sources)?;
                 by_sink.insert(sink.name.clone(), dataset);
             }
         }
@@ -428,7 +441,8 @@ impl Datasets {
             resolution: Resolution::Inspect,
             ..options.clone()
         };
-        Self::of_sinks(pipeline, &options, &MaskKeys::default(), &BTreeSet::new())
+        let sources = StoredSources::default();
+        Self::of_sinks(pipeline, &options, &MaskKeys::default(), &sources)
     }
 
     /// The datasets for the later batches of a stream, once the first has resolved all differences.
@@ -750,11 +764,12 @@ impl SinkDataset {
         options: &RunOptions,
         keys: &MaskKeys,
         code: CodeFingerprint,
-        upstream_code: &BTreeSet<Fingerprint>,
+        sources: &StoredSources,
     ) -> Result<Self, EngineError> {
         let is_quarantine = sink.route == RowRoute::Invalid;
         let mut spec = DatasetSpec {
-            upstream_code: upstream_code.clone(),
+            upstream_code: sources.upstream_code.clone(),
+            steps: step_datasets(pipeline, sources),
             layout: layout_with_keys(sink, keys),
             ..dataset_spec_with_code(pipeline, sink, code, options)
         };

@@ -143,6 +143,12 @@ pub enum StateConflict {
     #[error("the scenario builds on its previous output, which lacks the intervals from {first}")]
     IntervalSkipped { first: Interval },
 
+    #[error(
+        "it was loaded without a materialized step whose files are left from an earlier \
+         `@materialize`, so they could undo corrections"
+    )]
+    StepBypassed,
+
     #[error("its intervals were loaded in another time zone, so new ones would not adjoin them")]
     ZoneChanged,
 
@@ -302,6 +308,7 @@ impl StateConflict {
             | Self::BatchingChanged
             | Self::BatchUnknown { .. }
             | Self::ZoneChanged
+            | Self::StepBypassed
             | Self::ChangesWithdrawn
             | Self::IntervalSkipped { .. }
             | Self::PreviousOutdated { .. }
@@ -352,6 +359,9 @@ impl StateConflict {
             Self::PartitionsUnknown => {
                 format!("delete those that do, if any, and add `--force`; or {refresh}")
             }
+            Self::StepBypassed => "delete the directories of the scenario's materialized steps, \
+                 which `runi ls` lists, including their state in `_runi`, and run it again"
+                .to_owned(),
             Self::FilesMissing => format!("restore these files from a backup, or {refresh}"),
             Self::KeyChanged { .. } | Self::MaskChanged { .. } => {
                 format!("undo the change, or {refresh}")
@@ -510,6 +520,12 @@ impl StateConflict {
             Self::WouldEmptyInterval { .. } => format!(
                 "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"
             ),
+            Self::IntervalPurged { .. } if spec.reads_empty_step() => {
+                "if they have, add `--adopt` \
+                 to keep its rows; if the interval should be empty, add `--force`, or add \
+                 `allow_empty=true` to the sink"
+                    .to_owned()
+            }
             Self::IntervalPurged { .. } => "if they have, shorten `lookback=`; if the interval \
                  should be empty, add `--force`, or add `allow_empty=true` to the sink"
                 .to_owned(),

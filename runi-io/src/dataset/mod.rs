@@ -31,6 +31,7 @@ mod reconcile;
 mod renames;
 mod restore;
 mod spec;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod times;
@@ -53,6 +54,7 @@ pub use provenance::{
 pub use reconcile::{Reconciled, RowIntegrity, StoredDataset};
 pub use renames::KnownWriter;
 pub use spec::{DatasetOwner, DatasetSpec, Resolution};
+pub use steps::StepDatasets;
 pub use times::{ColumnChanges, RowTimes, TimeChange, TimeIndex, calendar_of};
 pub use tombstones::{StoredTombstones, TombstoneChange};
 pub use update::{StateUpdate, UpdateError};

@@ -1,5 +1,6 @@
 //! The loads of each writer: which code and which inputs produced the stored rows.
 
+use super::steps::StepRecord;
 use super::{BatchEvidence, DatasetSpec, LoadId, PackedKey, PackedMap, PackedValue};
 use crate::sink::BatchIdentity;
 use base64::Engine as _;
@@ -360,6 +361,9 @@ pub struct WriterState {
     /// The [`DatasetSpec::upstream_code`] of the latest load for which it was known.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) upstream_code: BTreeSet<Fingerprint>,
+    /// `None` until it has loaded an interval, or stored a checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) steps: Option<StepRecord>,
     /// The source of the [`LoadId`]s of intervals. It survives a rename of the scenario.
     pub seed: Fingerprint,
     /// The latest load without an interval.
@@ -495,6 +499,7 @@ impl WriterState {
             definition: Fingerprint::default(),
             last_edit: None,
             upstream_code: BTreeSet::new(),
+            steps: None,
             seed,
             last: None,
             is_last_assumed: false,

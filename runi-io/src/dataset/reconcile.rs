@@ -12,6 +12,7 @@
 //! | The metadata columns of files differ. | `MetadataColumnsChanged` | keeps the files |
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
 //! | A reload would undo an erasure. | `ErasureUndone` | forgets the erasure |
+//! | An earlier load has bypassed a materialized step. | `StepBypassed` | the same |
 //! | Only the slug of the scenario differs. | continues its loads | the same |
 //! | The rows of another workspace would be overwritten. | `OtherOwner` | overwrites them |
 //! | The writer may have been renamed. | `NewWriter` | continues its loads |
@@ -150,6 +151,11 @@ impl StoredDataset {
     /// If they differ, and neither a safe migration nor [`DatasetSpec::resolution`] resolves it.
     pub fn reconcile(&self, spec: &DatasetSpec) -> Result<Reconciled, StateConflict> {
         let baseline = Baseline::new(self, spec);
+        let writer = baseline.stored_writer(self.state.as_ref(), spec);
+        if writer.is_some_and(|writer| reads_bypassed_step(writer, spec)) {
+            return Err(StateConflict::StepBypassed);
+        }
+
         let notices = match spec.resolution {
             Resolution::Strict => {
                 StateConflict::reject_all(self.conflicts(spec, &baseline))?;
@@ -469,4 +475,18 @@ pub(super) fn has_untagged_rows(writer: &WriterState, spec: &DatasetSpec) -> boo
             .keys()
             .any(|other| other.unit != interval.unit && other.overlaps(interval)),
     }
+}
+
+/// Whether a materialized step could bring back older rows. `--adopt` would only
+/// postpone that until the next reload, whereas a full refresh also reloads the steps.
+fn reads_bypassed_step(writer: &WriterState, spec: &DatasetSpec) -> bool {
+    // Without `--accept-gaps`, a checkpoint rejects any other step. With it, an append skips its rows.
+    let rereads_step =
+        spec.interval.is_some() || spec.accepts_gaps && spec.mode != WriteMode::Append;
+    let is_checked = matches!(spec.resolution, Resolution::Strict | Resolution::Adopt)
+        && rereads_step
+        && !spec.is_quarantine;
+    let steps = spec.steps.as_ref().zip(writer.steps.as_ref());
+
+    is_checked && steps.is_some_and(|(steps, latest)| steps.were_bypassed_by(latest))
 }

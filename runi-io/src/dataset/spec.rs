@@ -1,6 +1,6 @@
 //! What a run intends to store in a dataset.
 
-use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId, StoredColumn};
+use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId, StepDatasets, StoredColumn};
 use runi_model::contract::MaskedLabels;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -55,6 +55,9 @@ pub struct DatasetSpec {
     /// The [`WriterState::code_version`](super::WriterState::code_version) of each writer of the datasets that
     /// the scenario reads. Empty if there are none, or they are unknown.
     pub upstream_code: BTreeSet<Fingerprint>,
+    /// The materialized steps that the scenario reads incrementally. `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<StepDatasets>,
     pub layout: DatasetLayout,
     /// The labels that the masks of the sink and upstream masks remove, by column.
     pub masked_labels: BTreeMap<String, MaskedLabels>,
@@ -134,6 +137,7 @@ impl DatasetSpec {
             code: Fingerprint::default(),
             definition: Fingerprint::default(),
             upstream_code: BTreeSet::new(),
+            steps: None,
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             mode,
@@ -196,6 +200,12 @@ impl DatasetSpec {
             && self.mode.is_incremental()
             && !self.layout.key.is_empty()
             && self.interval.is_none()
+    }
+
+    /// Whether a materialized step is empty for the interval. That proves no correction: if the step
+    /// had lost its earlier file, it could not notice that its source was purged.
+    pub(super) fn reads_empty_step(&self) -> bool {
+        self.steps.as_ref().is_some_and(|it| it.has_empty_interval)
     }
 
     pub(super) fn adopts(&self) -> bool {

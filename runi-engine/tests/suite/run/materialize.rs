@@ -1,6 +1,6 @@
 //! `@materialize` changes neither the rows of a sink, nor which rows are quarantined.
 
-use super::support::Fixture;
+use super::support::{Fixture, RunRequest};
 use std::collections::BTreeMap;
 
 const CONTRACTS: &str = "\
@@ -276,6 +276,7 @@ fn upserts_keep_their_rows_when_the_tag_is_added_or_removed() {
 
 const LOAD: &str = "features/load.dsl";
 const RESULT: &str = "out/result";
+const STEP: &str = "out/Load_doubled";
 
 const CHANGES: &str = "\
 Contract: Event
@@ -481,6 +482,27 @@ fn accepting_gaps_continues_an_append_when_the_tag_is_added_or_removed() {
 }
 
 #[test]
+fn accepting_gaps_does_not_merge_the_table_of_an_earlier_tag() {
+    let load = &CHECKPOINTED_LOADS[2];
+    let fixture = load_fixture(&load.feature(load.tag));
+    deliver(&fixture, 0);
+    fixture.run_all().succeeds();
+
+    fixture.write(LOAD, load.feature(""));
+    deliver(&fixture, 1);
+    fixture.request().accept_gaps().run().succeeds();
+    let updated = result(&fixture);
+
+    // The update is archived before the step can read it.
+    fixture.write(LOAD, load.feature(load.tag));
+    std::fs::remove_file(fixture.path("in/1.csv")).unwrap();
+    let report = fixture.request().accept_gaps().run();
+
+    report.fails().errors_contain(&["E0841", "`@materialize`"]);
+    assert_eq!(result(&fixture), updated);
+}
+
+#[test]
 fn a_full_refresh_of_a_stored_step_appends_no_row_again() {
     let [cut, _] = APPENDED_FILES.fixtures();
     deliver(&cut, 0);
@@ -540,6 +562,10 @@ fn intervals_keep_their_rows_across_backfills_and_edits_of_the_tag() {
                 fixture.request().backfill(&start, &end).run().succeeds();
             }
             assert_eq!(result(&cut), result(&uncut), "{sink}: {day} {batch}");
+
+            if tag.is_empty() && cut.exists(STEP) {
+                std::fs::remove_dir_all(cut.path(STEP)).unwrap();
+            }
         }
         assert!(cut.exists("out/Load_doubled/2026-01-02.parquet"));
     }
@@ -574,4 +600,63 @@ Scenario: Load
         fixture.run_all().succeeds();
         assert_eq!(result(&fixture).len(), 1);
     }
+}
+
+/// Loads a day of `visits.csv`, whose changes do not make a completed interval stale.
+const VISITS: &str = r#"Feature: Loads
+
+Scenario: Load
+  @source(type=csv, path="visits.csv", contract=Visit) as visits
+  @interval(day)
+  @step(name=Doubled)
+    @do   select id + id as id, day from visits where day >= $start and day < $end
+    @materialize
+  @sink(result, mode=append)
+"#;
+
+fn backfill(fixture: &Fixture) -> RunRequest<'_> {
+    fixture.request().backfill("2026-01-01", "2026-01-01")
+}
+
+#[test]
+fn the_files_of_an_earlier_tag_do_not_undo_a_correction() {
+    let fixture = load_fixture(VISITS);
+    fixture.write("visits.csv", "id,day\n1,2026-01-01\n");
+    backfill(&fixture).run().succeeds();
+
+    fixture.write(LOAD, VISITS.replace("@materialize", ""));
+    fixture.write("visits.csv", "id,day\n2,2026-01-01\n");
+    backfill(&fixture).run().succeeds();
+    let corrected = result(&fixture);
+
+    fixture.write(LOAD, VISITS);
+    for request in [backfill(&fixture), backfill(&fixture).adopt()] {
+        let message = ["E0841", "`@materialize`"];
+        request.run().fails().errors_contain(&message);
+        assert_eq!(result(&fixture), corrected);
+    }
+
+    std::fs::remove_dir_all(fixture.path(STEP)).unwrap();
+    backfill(&fixture).run().succeeds();
+    backfill(&fixture).force().run().succeeds();
+    assert_eq!(result(&fixture), corrected);
+}
+
+#[test]
+fn a_step_that_is_rebuilt_from_a_purged_source_does_not_empty_an_interval() {
+    let fixture = load_fixture(VISITS);
+    fixture.write("visits.csv", "id,day\n1,2026-01-01\n2,2026-01-02\n");
+    let both_days = fixture.request().backfill("2026-01-01", "2026-01-02");
+    both_days.run().succeeds();
+
+    fixture.write("visits.csv", "id,day\n2,2026-01-02\n");
+    std::fs::remove_file(fixture.path("out/Load_doubled/2026-01-01.parquet")).unwrap();
+    backfill(&fixture).run().fails().errors_contain(&["E0842"]);
+
+    backfill(&fixture).adopt().run().succeeds();
+    backfill(&fixture).run().succeeds();
+    assert_eq!(result(&fixture).len(), 2);
+
+    backfill(&fixture).force().run().succeeds();
+    assert_eq!(result(&fixture).len(), 1);
 }

@@ -669,7 +669,7 @@ impl StateUpdate {
             && !load.is_forced;
         let versions = previous.input_versions.zip(record.input_versions);
         let has_same_sources = previous.has_same_sources(record.code, record.sources());
-        let is_corrected = previous.is_corrected_by(record);
+        let is_corrected = previous.is_corrected_by(record) && !spec.reads_empty_step();
 
         let rows = changes.rows.deleted;
         if !is_checked || rows == 0 || is_corrected || previous.has_same_inputs(record) {

@@ -28,6 +28,7 @@ impl StateUpdate {
                 }
                 self.record_code(&mut writer, load, replaces_all_rows);
                 self.record_batch(&mut writer, load);
+                self.record_steps(&mut writer, load);
                 writer.needs_repair = false;
             }
         }
@@ -111,6 +112,16 @@ impl StateUpdate {
         }
         if spec.adopts() {
             self.adopt_intervals(writer, load);
+        }
+    }
+
+    /// A full load only matters if it bypasses the steps of earlier incremental loads.
+    fn record_steps(&self, writer: &mut WriterState, load: &BatchLoad) {
+        let is_incremental = self.spec.interval.is_some() || load.checkpoint.is_some();
+        if let Some(steps) = &self.spec.steps
+            && (is_incremental || writer.steps.is_some())
+        {
+            writer.steps = Some(steps.record(self.commit));
         }
     }
 
