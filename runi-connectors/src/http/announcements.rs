@@ -3,6 +3,7 @@
 use super::envelope::{Envelope, Total, TotalUnit, normalized};
 use runi_http::next_link;
 use runi_model::ir::{MoreFlag, PageHint};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use ureq::http::HeaderMap;
 
@@ -46,7 +47,7 @@ impl NextPageSigns {
                 has_more: envelope.and_then(|it| it.has_more()),
             },
             PageHint::Named(flag) => {
-                let value = envelope.and_then(|it| it.get(&flag.keys)?.as_bool());
+                let value = envelope.and_then(|it| flag_value(it.get(&flag.keys)?));
                 let has_more = value.map(|value| value != flag.is_negated);
                 Self {
                     announced_by: (has_more == Some(true)).then(|| flag.keys.join(".")),
@@ -54,6 +55,14 @@ impl NextPageSigns {
                 }
             }
         }
+    }
+}
+
+fn flag_value(value: &Value) -> Option<bool> {
+    match value.as_u64() {
+        Some(0) => Some(false),
+        Some(1) => Some(true),
+        _ => value.as_bool(),
     }
 }
 
@@ -147,6 +156,13 @@ impl<'a> Totals<'a> {
                 Vec::from_iter(value.map(|value| certain(&name, TotalUnit::Records, value)))
             }
         }
+    }
+
+    /// Whether a response has a total of 0 records.
+    pub(super) fn is_zero_in(&self, headers: &HeaderMap, envelope: &Envelope<'_>) -> bool {
+        let is_zero =
+            |it: &Total| it.unit == TotalUnit::Records && !it.is_unrelated && it.value == 0;
+        self.find(headers, Some(envelope)).iter().any(is_zero)
     }
 
     pub(super) fn is_empty(&self) -> bool {

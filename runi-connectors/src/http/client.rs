@@ -1,18 +1,22 @@
 //! Sends the requests of one source, with its secrets, redirects and retries.
 
+use super::is_plain_json;
 use super::pagination::with_parameter;
 use super::spool::ResponseSpool;
 use chrono::{DateTime, Utc};
+use flate2::bufread::MultiGzDecoder;
 use runi_http::{AttemptError, ClientBuilder, RetryPolicy, retry_after};
 use runi_io::source::SourceSpec;
 use runi_io::{RETRY_HINT, StorageError};
-use runi_model::ir::HttpRequest;
-use std::io::{self, Read};
+use runi_model::ir::{Compression, HttpRequest};
+use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use ureq::http::header::{CONTENT_LENGTH, DATE, LOCATION, RETRY_AFTER, TRANSFER_ENCODING};
+use ureq::http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, DATE, LOCATION, RETRY_AFTER, TRANSFER_ENCODING,
+};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version};
 use ureq::{Body, Timeout};
 use url::{Origin, Url};
@@ -30,6 +34,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHUNK_BYTES: u64 = 1 << 20;
+
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+/// Gzip data starts with this byte (RFC 1952).
+const GZIP_FIRST_BYTE: u8 = 0x1f;
 
 /// No message has a URL or a body, which can contain secrets.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +80,7 @@ fn advice(status: StatusCode) -> &'static str {
 pub(super) struct ApiResponse {
     /// The address after all redirects.
     pub(super) url: Url,
+    pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     /// The origin that receives secrets, if another server has sent or chosen this response. Its
     /// links must not lead there.
@@ -87,6 +96,11 @@ pub(super) struct ApiClient<'a> {
     headers: HeaderMap,
     secret_parameters: Vec<(String, String)>,
     has_secrets: bool,
+    /// Whether the source decompresses gzip itself. Servers often label a `.gz` file with
+    /// `Content-Encoding: gzip` without compressing it again.
+    keeps_gzip: bool,
+    /// JSON pages form one file, which can only have a byte order mark at its start.
+    strips_byte_order_mark: bool,
     interrupt: &'a AtomicBool,
 }
 
@@ -139,6 +153,8 @@ impl<'a> ApiClient<'a> {
             headers,
             secret_parameters,
             has_secrets,
+            keeps_gzip: spec.compression().resolve(address) == Compression::Gzip,
+            strips_byte_order_mark: is_plain_json(spec),
             interrupt: spec.interrupt,
         })
     }
@@ -203,10 +219,13 @@ impl<'a> ApiClient<'a> {
             let (head, body) = self.send(&url, is_own && !withholds_secrets)?.into_parts();
             match head.status.as_u16() {
                 200 | 203 | 204 => {
-                    let hash = self.store(body, spool)?;
+                    let is_gzip = !self.keeps_gzip && has_gzip_encoding(&head.headers);
+                    let body = self.interruptible(move || decoded(body, is_gzip))?;
+                    let hash = self.store(body.map_err(|error| incomplete(&error))?, spool)?;
                     let is_framed = is_framed(head.version, &head.headers);
                     return Ok(ApiResponse {
                         url,
+                        status: head.status,
                         headers: head.headers,
                         forbidden_origin: withholds_secrets.then_some(origin),
                         unframed_body: (!is_framed).then_some(hash),
@@ -255,11 +274,11 @@ impl<'a> ApiClient<'a> {
     /// Returns the hash of the body.
     fn store(
         &self,
-        body: Body,
+        mut body: Box<dyn Read + Send>,
         spool: &mut ResponseSpool,
     ) -> Result<blake3::Hash, AttemptError<RequestError>> {
-        let mut body = body.into_reader();
         let mut hasher = blake3::Hasher::new();
+        let mut strips_mark = self.strips_byte_order_mark;
 
         loop {
             let (rest, chunk) = self.interruptible(move || {
@@ -267,13 +286,14 @@ impl<'a> ApiClient<'a> {
                 let result = body.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
                 (body, result.map(|_| chunk))
             })?;
-            let chunk = chunk.map_err(|error| {
-                let message = format!("the response is incomplete: {error}");
-                AttemptError::transient(RequestError::Transport(message))
-            })?;
+            let chunk = chunk.map_err(|error| incomplete(&error))?;
 
-            spool.append(&chunk).map_err(RequestError::Disk)?;
-            hasher.update(&chunk);
+            let unmarked = chunk.strip_prefix(BYTE_ORDER_MARK).filter(|_| strips_mark);
+            let content = unmarked.unwrap_or(chunk.as_slice());
+            strips_mark = false;
+
+            spool.append(content).map_err(RequestError::Disk)?;
+            hasher.update(content);
             if (chunk.len() as u64) < CHUNK_BYTES {
                 return Ok(hasher.finalize());
             }
@@ -322,6 +342,27 @@ impl<'a> ApiClient<'a> {
         }
         Ok(())
     }
+}
+
+fn has_gzip_encoding(headers: &HeaderMap) -> bool {
+    let coding = headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes);
+    coding.is_some_and(|it| it.eq_ignore_ascii_case(b"gzip") || it.eq_ignore_ascii_case(b"x-gzip"))
+}
+
+/// The body without its content coding. Blocks until the first bytes have arrived.
+fn decoded(body: Body, is_gzip: bool) -> io::Result<Box<dyn Read + Send>> {
+    let mut reader = BufReader::new(body.into_reader());
+
+    // An empty body can have the header too.
+    if is_gzip && reader.fill_buf()?.first() == Some(&GZIP_FIRST_BYTE) {
+        return Ok(Box::new(MultiGzDecoder::new(reader)));
+    }
+    Ok(Box::new(reader))
+}
+
+fn incomplete(error: &io::Error) -> AttemptError<RequestError> {
+    let message = format!("the response is incomplete: {error}");
+    AttemptError::transient(RequestError::Transport(message))
 }
 
 /// Whether a dropped connection can be told from the end of the body (RFC 9112, section 6.3).

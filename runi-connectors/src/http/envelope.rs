@@ -166,6 +166,18 @@ impl<'a> Envelope<'a> {
         }
     }
 
+    /// Whether the root is missing or null, and no other array has items that could be the records.
+    pub(super) fn may_omit_records(&self) -> bool {
+        let has_items = |it: &EnvelopeValue<'_>| {
+            (it.value.is_array() || it.value.is_object()) && is_set(it.value)
+        };
+
+        self.document.is_object()
+            && self.lacks_records()
+            && self.records().is_none_or(<[_]>::is_empty)
+            && !self.values().iter().any(has_items)
+    }
+
     /// The top-level keys.
     pub(super) fn keys(&self) -> impl Iterator<Item = &'a String> + use<'a> {
         self.document

@@ -191,6 +191,10 @@ impl HttpConnector {
                 Step::End => None,
                 Step::PastEnd => break,
             };
+            // The decoder rejects a download in which no page has the root.
+            if paginator.is_declared_empty() {
+                spool.truncate(start);
+            }
             pages.push(start..spool.size());
             spool.append(b"\n").map_err(io_error)?;
         }

@@ -4,11 +4,12 @@
 //! links and totals that are detected by their names only judge the end. It is an error if a page
 //! or a total was announced and has not arrived. A next page that is rejected, repeated or
 //! endlessly empty is an error too, unless a flag or a total had marked the last page. `more=` and
-//! `total=` replace the detection.
+//! `total=` replace the detection, and so does `next=` for links and cursors once it has led to a
+//! page.
 
 use super::announcements::{NextPageSigns, Totals, header_token};
 use super::boundary::PageSnapshot;
-use super::client::ApiResponse;
+use super::client::{ApiResponse, BYTE_ORDER_MARK};
 use super::envelope::{Envelope, token};
 use super::replay::{PageTrace, ReplayLog};
 use runi_http::next_link;
@@ -54,8 +55,8 @@ pub(super) enum PageError {
     )]
     UnconfirmedEnd(StatusCode),
     #[error(
-        "does not end after {0} pages; narrow the query, or name the flag that marks the last page \
-         with `more=`"
+        "does not end after {0} pages; narrow the query, name the flag that marks the last page \
+         with `more=`, or replace a link that never ends by `page=` or `offset=` and `more=none`"
     )]
     Endless(u64),
     #[error(
@@ -64,10 +65,19 @@ pub(super) enum PageError {
         advice = not_json_advice(*.0)
     )]
     NotJson(u64),
-    #[error("has no array of records in page {0}; name it with `root=`")]
+    #[error(
+        "has no array of records in page {0}; check that `root=` leads to it, or, if the API \
+         omits an empty array, name the number of records with `total=`"
+    )]
     NoRecords(u64),
     #[error("reports an error in page {0}; check the query and the secrets")]
     Failed(u64),
+    #[error(
+        "probably reports an error in page {0}, which has new fields and no records; check the \
+         query and the secrets, or, if this is how the API ends, name an exact total with `total=` \
+         or the flag that marks the last page with `more=`"
+    )]
+    Unfamiliar(u64),
     #[error(
         "has a next page that is not a URL of the same server; if the value is a cursor, name \
          its query parameter with `cursor=`"
@@ -150,6 +160,11 @@ pub(super) struct Paginator<'a> {
     is_flag_refuted: bool,
     /// The name in `next=`, if the first page has records but no such field or header.
     absent_next: Option<String>,
+    /// Whether the field or header in `next=` has announced a page, which shows that it is the
+    /// right one.
+    is_next_proven: bool,
+    /// Whether the latest page has no array of records, and states that there are none.
+    is_declared_empty: bool,
     totals: Totals<'a>,
     /// Whether a page had the root, so that one without it has omitted an empty array.
     has_root: bool,
@@ -164,7 +179,11 @@ impl<'a> Paginator<'a> {
         first: Url,
     ) -> Self {
         let (skipped_records, skipped_pages) = match &request.pagination {
-            Pagination::Offset(name) => (Some(number_in(&first, name)), 0),
+            Pagination::Offset(name) => match number_in(&first, name) {
+                // Some APIs count from 1. Assuming a skipped record would hide a missing one.
+                1 => (Some(0), 0),
+                offset => (Some(offset), 0),
+            },
             Pagination::PageNumber(name) => {
                 let skipped_pages = number_in(&first, name).saturating_sub(1);
                 ((skipped_pages == 0).then_some(0), skipped_pages)
@@ -187,6 +206,8 @@ impl<'a> Paginator<'a> {
             is_marked_last: false,
             is_flag_refuted: false,
             absent_next: None,
+            is_next_proven: false,
+            is_declared_empty: false,
             totals: Totals::new(&request.total, skipped_records, skipped_pages),
             has_root: false,
             has_arrays: false,
@@ -196,6 +217,11 @@ impl<'a> Paginator<'a> {
     /// Whether a page was a JSON array.
     pub(super) fn has_arrays(&self) -> bool {
         self.has_arrays
+    }
+
+    /// Whether the latest page has no array of records, and states that there are none.
+    pub(super) fn is_declared_empty(&self) -> bool {
+        self.is_declared_empty
     }
 
     /// The name in `next=`, if no response had it and nothing else shows that the download is
@@ -278,7 +304,7 @@ impl<'a> Paginator<'a> {
         let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
         let envelope = envelope.as_ref();
 
-        let is_empty = self.has_no_records(envelope, body);
+        let is_empty = self.has_no_records(response, envelope, body);
         let next = self.next_url(&page.address, response, envelope, false);
         page.is_repeated_by(&PageTrace {
             address: page.address.clone(),
@@ -356,20 +382,23 @@ impl<'a> Paginator<'a> {
         self.has_arrays |= document.as_ref().is_some_and(Value::is_array);
 
         let envelope = document.as_ref().map(|it| Envelope::new(it, self.root));
-        let is_stray_object = self.has_arrays && document.as_ref().is_some_and(Value::is_object);
-        if is_stray_object || envelope.as_ref().is_some_and(|it| self.is_failure(it)) {
+        let envelope = envelope.as_ref();
+        if self.has_arrays && document.as_ref().is_some_and(Value::is_object) {
             return Err(PageError::Failed(self.pages));
         }
+        if let Some(envelope) = envelope {
+            self.check_failure(&response.headers, envelope)?;
+        }
 
+        self.is_declared_empty = envelope.is_some_and(|it| self.declares_empty(response, it));
         if matches!(self.request.pagination, Pagination::None) {
             return Ok(Step::End);
         }
 
-        let envelope = envelope.as_ref();
         let records = envelope.and_then(Envelope::records);
         self.has_root |= records.is_some();
         let is_blank = body.is_some_and(<[_]>::is_empty);
-        let is_empty = self.has_no_records(envelope, body);
+        let is_empty = self.has_no_records(response, envelope, body);
 
         let content = content_hash(envelope, body).filter(|_| !is_empty);
         if content.is_some_and(|hash| !self.seen.insert(hash)) {
@@ -409,21 +438,43 @@ impl<'a> Paginator<'a> {
             (PageHint::Named(_), Some(false)) => None,
             _ => next?,
         };
-        if next.is_none() && is_first && envelope.is_none() && !self.root.is_empty() {
-            return Err(PageError::NotJson(self.pages));
+        if next.is_none() && is_first && !self.root.is_empty() {
+            let envelope = envelope.ok_or(PageError::NotJson(self.pages))?;
+            if !is_empty && envelope.may_omit_records() {
+                return Err(PageError::NoRecords(self.pages));
+            }
         }
 
         // A response without a body is not the page that the previous one announced.
         if announces_next || !is_blank {
             let followed = next.as_ref().and_then(|_| self.next_field(envelope));
-            self.announced_by = signs.announced_by.or(followed);
+            self.is_next_proven |=
+                followed.is_some() && !matches!(self.request.pagination, Pagination::LinkHeader);
+
+            // Other links and cursors then serve another purpose, such as a later synchronization.
+            // A flag still counts, because it shows that the server has withheld the cursor.
+            let is_overruled =
+                self.is_next_proven && next.is_none() && !is_blank && signs.has_more != Some(true);
+            self.announced_by = signs.announced_by.filter(|_| !is_overruled).or(followed);
         }
         self.step(next, signs.has_more, is_empty)
     }
 
-    fn has_no_records(&self, envelope: Option<&Envelope<'_>>, body: Option<&[u8]>) -> bool {
+    /// Whether a status or a total shows that missing records are not due to a wrong `root=`.
+    fn declares_empty(&self, response: &ApiResponse, envelope: &Envelope<'_>) -> bool {
+        response.status == StatusCode::NO_CONTENT
+            || (envelope.may_omit_records() && self.totals.is_zero_in(&response.headers, envelope))
+    }
+
+    fn has_no_records(
+        &self,
+        response: &ApiResponse,
+        envelope: Option<&Envelope<'_>>,
+        body: Option<&[u8]>,
+    ) -> bool {
         let is_blank = body.is_some_and(<[_]>::is_empty);
-        let omits_records = self.has_root && envelope.is_some();
+        let omits_records =
+            envelope.is_some_and(|it| self.has_root || self.declares_empty(response, it));
         let records = envelope.and_then(Envelope::records);
         records.map_or(is_blank || omits_records, <[_]>::is_empty)
     }
@@ -507,18 +558,39 @@ impl<'a> Paginator<'a> {
         }
     }
 
-    /// Some APIs omit an empty array. But a page without it that has new keys is an error message.
-    fn is_failure(&mut self, envelope: &Envelope<'_>) -> bool {
+    /// Some APIs omit an empty array. But a page without it that has new keys is an error message,
+    /// unless the field in `more=` or `total=` shows that no records are left.
+    fn check_failure(
+        &mut self,
+        headers: &HeaderMap,
+        envelope: &Envelope<'_>,
+    ) -> Result<(), PageError> {
         let known = self.known_keys.len();
         self.known_keys.extend(envelope.keys().cloned());
 
         let is_unfamiliar = self.pages > 1 && self.known_keys.len() > known;
-        let is_message =
-            envelope.records().is_none() || (self.root.is_empty() && envelope.has_error_field());
+        let is_message = is_unfamiliar && self.root.is_empty() && envelope.has_error_field();
         let replaces_record = self
             .contract
             .is_some_and(|contract| envelope.is_error_instead_of(contract));
-        envelope.has_error() || replaces_record || (is_unfamiliar && is_message)
+        if envelope.has_error() || replaces_record || is_message {
+            return Err(PageError::Failed(self.pages));
+        }
+
+        if is_unfamiliar && envelope.records().is_none() && !self.is_named_end(headers, envelope) {
+            return Err(PageError::Unfamiliar(self.pages));
+        }
+        Ok(())
+    }
+
+    /// Whether a page without records follows the total in `total=`, or has the flag in `more=`
+    /// that marks the last page.
+    fn is_named_end(&self, headers: &HeaderMap, envelope: &Envelope<'_>) -> bool {
+        let signs = NextPageSigns::find(&self.request.more, headers, Some(envelope), false);
+        let is_flagged = !self.request.more.is_detect() && signs.has_more == Some(false);
+        let is_counted = !self.request.total.is_detect() && self.totals.mark_end();
+
+        envelope.may_omit_records() && (is_flagged || is_counted)
     }
 
     /// The address that follows from the response to a request for `address`.
@@ -572,7 +644,7 @@ impl<'a> Paginator<'a> {
         match envelope.get(self.root) {
             Some(Value::Array(records)) => Ok(records.len() as u64),
             // Some APIs omit an empty array.
-            None | Some(Value::Null) if self.pages > 1 => Ok(0),
+            None | Some(Value::Null) if self.pages > 1 || self.is_declared_empty => Ok(0),
             _ => Err(PageError::NoRecords(self.pages)),
         }
     }
@@ -629,7 +701,7 @@ fn is_truncated(body: &[u8]) -> bool {
 
 /// The body without a byte order mark and surrounding whitespace.
 fn trimmed(body: &[u8]) -> &[u8] {
-    body.strip_prefix(b"\xEF\xBB\xBF")
+    body.strip_prefix(BYTE_ORDER_MARK)
         .unwrap_or(body)
         .trim_ascii()
 }

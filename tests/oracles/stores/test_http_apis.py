@@ -1,5 +1,6 @@
 """Sources that read paginated HTTP APIs."""
 
+import gzip
 import json
 import signal
 import socket
@@ -41,7 +42,8 @@ class Handler(BaseHTTPRequestHandler):
         status, headers, body = (
             response if isinstance(response, tuple) else (200, {}, response)
         )
-        body = body.encode() if isinstance(body, str) else json.dumps(body).encode()
+        if not isinstance(body, bytes):
+            body = (body if isinstance(body, str) else json.dumps(body)).encode()
 
         self.send_response(status)
         for name, value in ({"Content-Length": len(body)} | headers).items():
@@ -709,6 +711,115 @@ def test_a_misspelled_next_fails_or_warns(api, client):
     for end in ({"onwrd": None}, {"has_more": False}, {"total_count": 7}):
         serve(api, client, arguments, [end | {"data": RECORDS}])
         assert warning not in client.run("run")
+
+
+@pytest.mark.parametrize("is_complete", [False, True])
+def test_offsets_can_count_from_one(api, client, is_complete):
+    def respond(query):
+        start = int(query["start"]) - 1
+        records = RECORDS[: 7 if is_complete else 6][start : start + PAGE_SIZE]
+        is_rejected = is_complete and not records
+        return (400, {}, "") if is_rejected else {"data": records, "hits": 7}
+
+    api.respond = respond
+    client.define(f"{api.url}?start=1", ", root=data, offset=start, total=hits")
+
+    if is_complete:
+        assert client.records() == RECORDS
+    else:
+        client.fails("`hits` announced")
+
+
+@pytest.mark.parametrize("pagination", [CURSOR, ", page=page", ", next=none"])
+@pytest.mark.parametrize(
+    ("arguments", "response"),
+    [("", {"totalItems": 0}), (", total=hits", {"hits": 0}), ("", (204, {}, ""))],
+    ids=["detected total", "named total", "204"],
+)
+def test_an_empty_result_may_omit_its_records(
+    api, client, pagination, arguments, response
+):
+    serve(api, client, pagination + arguments, [response])
+
+    assert client.records() == []
+
+
+@pytest.mark.parametrize("pagination", [CURSOR, ", page=page"])
+@pytest.mark.parametrize(
+    ("response", "message"),
+    [
+        ({"hits": 0}, "`total=`"),
+        ({"message": "busy"}, "`root=`"),
+        ({"totalItems": 0, "error": "quota"}, "reports an error"),
+        ({"totalItems": 0, "items": RECORDS}, "`root=`"),
+    ],
+)
+def test_missing_records_are_no_empty_result(
+    api, client, pagination, response, message
+):
+    serve(api, client, pagination, [response])
+
+    client.fails(message)
+
+
+@pytest.mark.parametrize("argument", ["total=hits", "more=goes_on"])
+def test_a_named_field_tells_a_last_page_from_an_error(api, client, argument):
+    first = {"data": RECORDS, "next": 2, "hits": 7, "goes_on": True}
+    last = {"kind": "list", "goes_on": False}
+
+    serve(api, client, f"{CURSOR}, more=none, total=none", [first, last])
+    client.fails("probably reports an error", "`total=`", "`more=`")
+
+    pages = [first | {"hits": 8}, {"message": "busy"}]
+    serve(api, client, f"{CURSOR}, {argument}", pages)
+    client.fails("probably reports an error")
+
+    serve(api, client, f"{CURSOR}, {argument}", [first, last])
+    assert client.records() == RECORDS
+
+
+def test_a_proven_next_overrules_other_cursors(api, client):
+    first = {"data": RECORDS[:3], "next": 2}
+    last = {"data": RECORDS[3:], "nextSyncToken": "a"}
+
+    serve(api, client, CURSOR, [last | {"next": None}])
+    client.fails("has another page", "`more=none`")
+
+    serve(api, client, CURSOR, [first, last | {"has_more": True}])
+    client.fails("announced", "`more=none`")
+
+    serve(api, client, CURSOR, [first, last])
+    assert client.records() == RECORDS
+
+
+def test_a_named_flag_can_be_a_number(api, client):
+    pages = [{"data": RECORDS[:3], "on": 1}, {"data": RECORDS[3:], "on": 0}]
+    serve(api, client, ", page=page, more=on", [*pages, (401, {}, "")])
+
+    assert client.records() == RECORDS
+
+
+GZIP = {"Content-Encoding": "gzip"}
+
+
+@pytest.mark.parametrize(
+    ("headers", "encode"),
+    [({}, lambda body: b"\xef\xbb\xbf" + body), (GZIP, gzip.compress)],
+    ids=["byte order mark", "gzip"],
+)
+def test_each_page_is_decoded(api, client, headers, encode):
+    bodies = [json.dumps({"data": it}).encode() for it in (RECORDS[:3], RECORDS[3:])]
+    pages = [(200, headers, encode(it)) for it in bodies]
+    serve(api, client, ", page=page", [*pages, (200, headers, "")])
+
+    assert client.records() == RECORDS
+
+
+def test_a_gzip_file_is_decompressed_once(api, client):
+    api.respond = lambda query: (200, GZIP, gzip.compress(CSV.encode()))
+    client.define(f"{api.url}.csv.gz", ", next=none", "csv")
+
+    assert client.records() == RECORDS
 
 
 SCROLL = ", root=data, next=scroll, cursor=scroll"
