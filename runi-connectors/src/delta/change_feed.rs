@@ -18,7 +18,8 @@ use runi_formats::parquet::{ColumnMapping, ParquetFile, ParquetReader, read_tabl
 use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::source::{OrderedSinks, RankingFields, ReadOptions, SourceReader, SourceSpec};
 use runi_io::{StorageError, canonical};
-use runi_model::contract::{DuplicatePolicy, OnFail, UniqueKey};
+use runi_model::contract::{Contract, DuplicatePolicy, OnFail, UniqueKey};
+use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -141,6 +142,8 @@ struct RowChange {
     values: u128,
     /// The hash of those in the contract's key.
     key: u128,
+    /// Whether the contract rejects the row for a null in that key.
+    lacks_key: bool,
     file: usize,
     row: u64,
     is_added: bool,
@@ -169,8 +172,8 @@ pub(super) fn looks_up_appends(spec: &SourceSpec<'_>) -> bool {
 /// The files with the net changes. A file with added and deleted rows appears twice.
 ///
 /// # Errors
-/// When a file is missing or damaged, a changed key has several rows, rows were deleted and the
-/// source has no `deleted=`, or a sink would need other rows to apply a change.
+/// When a file is missing or damaged, a changed key has several rows without an order, rows were
+/// deleted and the source has no `deleted=`, or a sink would need other rows to apply a change.
 pub(super) fn net_changes(
     table: &TableFiles<'_>,
     fields: &SourceFields,
@@ -202,13 +205,19 @@ pub(super) fn net_changes(
         net.extend(removed.iter().skip(added.len()));
     }
 
+    // A row without a key has reached no sink, and is not a version of any other row.
+    let mut keyless = net.clone();
+    keyless.retain(|change| change.lacks_key && change.is_added);
+    net.retain(|change| !change.lacks_key);
+
     // The removed rows that a sink may have.
     let mut superseded: Vec<&RowChange> = net.iter().copied().filter(|it| !it.is_added).collect();
 
     // A sink that is ahead may have a row that cancels out, so each key that has lost a row gets its
     // current state. A delete needs the last values, or `order=` would ignore it in that sink.
     if spec.read_before.is_some_and(|it| it.sinks_ahead > 0) {
-        let mut removed: Vec<&RowChange> = changes.iter().filter(|it| !it.is_added).collect();
+        let removed = changes.iter().filter(|it| !it.is_added && !it.lacks_key);
+        let mut removed: Vec<&RowChange> = removed.collect();
         superseded.clone_from(&removed);
         removed.sort_unstable_by_key(|change| (change.key, Reverse(change.file), change.row));
         removed.dedup_by_key(|change| change.key);
@@ -230,7 +239,9 @@ pub(super) fn net_changes(
     let (survivors, candidates): (Vec<&RowChange>, Vec<&RowChange>) = current
         .iter()
         .partition(|row| removed_keys.contains(&row.key));
-    check_unique(table, &survivors)?;
+    if hasher.version_order().is_none() {
+        check_unique(table, &survivors)?;
+    }
 
     net.retain(|change| !(change.is_added && keys.contains(&change.key)));
     net.extend(survivors.iter().copied());
@@ -260,6 +271,11 @@ pub(super) fn net_changes(
         check_ranking(&hasher, changed, ranking, &superseded, &survivors)?;
     }
 
+    let (mut net, deletes): (Vec<&RowChange>, Vec<&RowChange>) =
+        net.into_iter().partition(|change| change.is_added);
+    net.extend(latest_deletes(&hasher, changed, deletes)?);
+    net.extend(keyless);
+
     net.sort_unstable_by_key(|change| (change.file, change.is_added, change.row));
     let groups = net.chunk_by(|a, b| (a.file, a.is_added) == (b.file, b.is_added));
     Ok(groups
@@ -280,6 +296,27 @@ fn check_unique(table: &TableFiles<'_>, rows: &[&RowChange]) -> Result<(), Stora
     ))
 }
 
+/// Keeps only the latest of the deleted versions of each key. The others would be duplicates of it,
+/// which the contract rejects.
+fn latest_deletes<'r>(
+    hasher: &RowHasher<'_>,
+    changed: &[ChangedFile],
+    deletes: Vec<&'r RowChange>,
+) -> Result<Vec<&'r RowChange>, StorageError> {
+    let keys: HashSet<u128> = deletes.iter().map(|row| row.key).collect();
+    let has_versions = keys.len() < deletes.len();
+    let Some(order) = hasher.version_order().filter(|_| has_versions) else {
+        return Ok(deletes);
+    };
+
+    // The sort is stable, so the later of two equal values comes first after the reversal.
+    let mut values = hasher.ordering_values(changed, &deletes, order)?;
+    values.sort_by(|(a, a_value), (b, b_value)| (a.key, a_value).cmp(&(b.key, b_value)));
+    values.reverse();
+    values.dedup_by_key(|(row, _)| row.key);
+    Ok(values.into_iter().map(|(row, _)| row).collect())
+}
+
 /// Drops the `candidates` that lose to each `appended` row of their key, whichever of these is valid.
 /// The contract would quarantine them again whenever their key gets a new version.
 fn without_outranked<'r>(
@@ -288,9 +325,8 @@ fn without_outranked<'r>(
     candidates: Vec<&'r RowChange>,
     appended: &[&RowChange],
 ) -> Result<Vec<&'r RowChange>, StorageError> {
-    let order = keep_last_key(hasher.table.spec).and_then(|key| key.order.as_deref());
     let has_older_rows = candidates.len() > appended.len();
-    let Some(order) = order.filter(|name| has_older_rows && hasher.column(name).is_some()) else {
+    let Some(order) = hasher.version_order().filter(|_| has_older_rows) else {
         return Ok(candidates);
     };
 
@@ -306,8 +342,8 @@ fn without_outranked<'r>(
     Ok(values.into_iter().map(|(row, _)| row).collect())
 }
 
-/// Fails unless each `superseded` row has one of the `replacements`, which competes for the same key
-/// of a sink and ranks at least as high. Otherwise, the next best row may win, which the sink lacks.
+/// Fails unless each `superseded` row has `replacements`, which all compete for the same key of a
+/// sink and rank at least as high. Otherwise, the next best row may win, which the sink lacks.
 fn check_ranking(
     hasher: &RowHasher<'_>,
     changed: &[ChangedFile],
@@ -315,15 +351,24 @@ fn check_ranking(
     superseded: &[&RowChange],
     replacements: &[&RowChange],
 ) -> Result<(), StorageError> {
+    let shared = if ranking.other_writers.is_empty() {
+        String::new()
+    } else {
+        format!(
+            " The table of the sink also has rows of {}; if such a scenario was removed from the \
+             workspace, confirm that with `--adopt` instead.",
+            quoted(&ranking.other_writers)
+        )
+    };
     let reject = |change: String| {
         hasher.table.spec.bad_input(
             hasher.table.display_name,
             format!(
                 "has {change}, but several rows may compete for a key of a sink with `order=`, so \
-                 the new winner is unknown; reload with `--full-refresh`. If each key of the sink \
-                 has only one source row, also remove `duplicates=` and `order=` from the `@key` \
-                 of the source and of the sink; otherwise, replicate the table, and compute the \
-                 sink from the whole replica"
+                 the new winner is unknown; reload with `--full-refresh`.{shared} If each key of \
+                 the sink has only one source row, also remove `duplicates=` and `order=` from the \
+                 `@key` of the source and of the sink; otherwise, replicate the table, and compute \
+                 the sink from the whole replica"
             ),
         )
     };
@@ -351,20 +396,30 @@ fn check_ranking(
     Ok(())
 }
 
-/// Whether `test` is true for a value `before` and the value `after` that has the same key.
+/// Whether `test` is true for a value `before` and a value `after` that has the same key.
 fn any_update<T>(
     before: &[(&RowChange, T)],
     after: &[(&RowChange, T)],
     test: impl Fn(&T, &T) -> bool,
 ) -> bool {
-    let after: HashMap<u128, &T> = after.iter().map(|(row, new)| (row.key, new)).collect();
-    let mut before = before.iter();
-    before.any(|(row, old)| {
-        after
-            .get(&row.key)
-            .copied()
-            .is_some_and(|new| test(old, new))
+    let mut by_key: HashMap<u128, Vec<&T>> = HashMap::new();
+    for (row, new) in after {
+        by_key.entry(row.key).or_default().push(new);
+    }
+
+    before.iter().any(|(row, old)| {
+        let mut values = by_key.get(&row.key).into_iter().flatten().copied();
+        values.any(|new| test(old, new))
     })
+}
+
+/// Whether the contract rejects each row that has a null in the field with this `name`.
+fn rejects_null(contract: &Contract, name: &str) -> bool {
+    let mut fields = contract.fields.iter();
+    fields
+        .find(|field| field.name == name && field.default.is_none())
+        .and_then(|field| contract.null_policy(field))
+        .is_some_and(|on_fail| on_fail != OnFail::Warn)
 }
 
 /// `rows` are sorted, and have the same file and direction.
@@ -390,6 +445,8 @@ struct RowHasher<'a> {
     columns: SourceFields,
     /// The positions of the contract's key among them.
     key: Vec<usize>,
+    /// Those of the positions in which the contract rejects a null.
+    required_key: Vec<usize>,
     key_columns: SourceFields,
 }
 
@@ -409,10 +466,15 @@ impl<'a> RowHasher<'a> {
             .flat_map(|it| &it.columns)
             .collect();
 
-        let (mut columns, mut key) = (Vec::new(), Vec::new());
+        let contract = table.spec.contract;
+        let (mut columns, mut key, mut required_key) = (Vec::new(), Vec::new(), Vec::new());
         for (field, name) in fields.schema.fields().iter().zip(&fields.columns) {
             if let Some((_, column)) = name.as_ref().and_then(|name| schema.fields().find(name)) {
-                key.extend(key_fields.contains(&field.name()).then_some(columns.len()));
+                if key_fields.contains(&field.name()) {
+                    let is_required = contract.is_some_and(|it| rejects_null(it, field.name()));
+                    key.push(columns.len());
+                    required_key.extend(is_required.then_some(columns.len()));
+                }
                 columns.push(Arc::clone(column));
             }
         }
@@ -436,7 +498,14 @@ impl<'a> RowHasher<'a> {
             fields,
             schema,
             key,
+            required_key,
         })
+    }
+
+    /// The field by which the contract chooses among the rows of a key, if the table has it.
+    fn version_order(&self) -> Option<&'a str> {
+        let order = keep_last_key(self.table.spec)?.order.as_deref();
+        order.filter(|name| self.column(name).is_some())
     }
 
     fn hash_file(
@@ -454,19 +523,24 @@ impl<'a> RowHasher<'a> {
         self.scan(&changed.file, &self.columns, self.table.mapping, |batch| {
             let key = self.key.iter().map(|column| batch.column(*column));
             let (values, keys) = (hash_rows(batch.columns().iter())?, hash_rows(key)?);
-            hashes.extend(values.into_iter().zip(keys));
+            let lacks_key = (0..batch.num_rows()).map(|row| {
+                let mut required = self.required_key.iter();
+                required.any(|column| batch.column(*column).is_null(row))
+            });
+            hashes.extend(values.into_iter().zip(keys).zip(lacks_key));
             Ok(())
         })?;
 
         let deleted = self
             .table
             .deleted_rows(&changed.file, hashes.len() as i64)?;
-        for (row, (values, key)) in hashes.into_iter().enumerate() {
+        for (row, ((values, key), lacks_key)) in hashes.into_iter().enumerate() {
             if !deleted.contains(row) {
                 let direction = directions.get(row).copied();
                 changes.push(RowChange {
                     values,
                     key,
+                    lacks_key,
                     file: index,
                     row: row as u64,
                     is_added: direction.unwrap_or(changed.kind == FileChange::Added),
@@ -502,6 +576,7 @@ impl<'a> RowHasher<'a> {
             let rows = rows.map(|(row, key)| RowChange {
                 values: key,
                 key,
+                lacks_key: false,
                 file: index,
                 row: row as u64,
                 is_added: true,

@@ -177,7 +177,11 @@ pub(super) fn open(
         Some(snapshot) => table_of_snapshot(spec, snapshot)?,
         None => table(stores, cache, spec)?,
     };
-    let is_unchanged = log.files.is_empty() && log.changes.is_empty();
+
+    // A newer version is an input even without rows. The checkpoint must pass it before it expires.
+    let checkpoint = spec.read_before.and_then(|it| it.version(spec.name));
+    let has_new_version = checkpoint.is_some_and(|(since, _)| since < log.version);
+    let is_unchanged = log.files.is_empty() && log.changes.is_empty() && !has_new_version;
     if let Some(contract) = spec.contract
         && spec.read_before.is_some()
         && is_unchanged

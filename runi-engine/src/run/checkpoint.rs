@@ -11,7 +11,7 @@ use super::RunOptions;
 use super::context::RunContext;
 use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
-use super::ordered_feeds::ordered_sinks;
+use super::ordered_feeds::{ordered_sinks, ranks_rows};
 use super::since::{
     IncrementalSource, NewRowFilter, OTHER_PARTS, OldRecords, ReadInputs, Redelivery, SinkKinds,
     SourceCheckpoint, SourceSettings,
@@ -410,8 +410,9 @@ impl ResumePoint {
         Err(refresh_error(&pipeline.slug, &inputs))
     }
 
-    /// Fails if a source with `deleted=` was read from the start, and a table may have rows that the
-    /// source has lost. Such a read has no deletes, so these rows would stay forever.
+    /// Fails if a feed was read from the start, and a table may have rows that the source has lost.
+    /// Such a read has no deletes, so these rows would stay forever. Nor does it have the earlier
+    /// versions of updated rows, which may outrank the current ones in a merge with `order=`.
     fn check_deletes(
         &self,
         pipeline: &Pipeline,
@@ -422,15 +423,19 @@ impl ResumePoint {
             return Ok(());
         }
 
-        let snapshots = pipeline.sources().filter(|(node, source)| {
-            source.only_new
-                && source.location.shape.deleted.is_some()
-                && self.read.version(&node.name).is_none()
-        });
-        for (node, _) in snapshots {
+        let snapshots = pipeline
+            .sources()
+            .filter(|(node, source)| source.only_new && self.read.version(&node.name).is_none());
+        for (node, source) in snapshots {
             let current = added.sources.get(&node.name);
+            let is_feed = self.read.is_feed(&node.name);
+            let needs_changes = |sink: &SinkNode| {
+                source.location.shape.deleted.is_some()
+                    || is_feed && ranks_rows(pipeline, datasets, sink, &node.name)
+            };
 
-            for sink in pipeline.sinks.iter().filter(|it| datasets.keeps_keys(it)) {
+            let sinks = pipeline.sinks.iter();
+            for sink in sinks.filter(|it| datasets.keeps_keys(it) && needs_changes(it)) {
                 let checkpoint = load_checkpoint(pipeline, sink, datasets)?;
                 let mut read = checkpoint.before;
                 read.extend(checkpoint.added);
@@ -739,11 +744,23 @@ fn skipped_deletes_error(
         "--accept-gaps"
     };
 
+    let others = datasets.other_writers(sink);
+    let is_new_writer = datasets.checkpoint(sink).is_none() && !others.is_empty();
+    let rename = if is_new_writer && !datasets.adopts(sink) {
+        format!(
+            ". The table has loads of {}; if that is an earlier name of this scenario, continue \
+             them with `runi run {slug} --adopt`",
+            quoted(others)
+        )
+    } else {
+        String::new()
+    };
+
     let why = format!(
         "source `{source}` has to be read from the start, which skips its deletes, so the table \
          would keep existing rows that the source no longer has; nothing was changed. To keep \
          them, run `runi run {slug} {flags}` once. To delete all rows of the table and \
-         reload it, preview that with `runi run {slug} --full-refresh`"
+         reload it, preview that with `runi run {slug} --full-refresh`{rename}"
     );
     checkpoint_error(&sink.name, &why)
 }

@@ -138,6 +138,7 @@ pub(crate) fn dataset_spec_with_code(
         scenario: pipeline.slug.clone(),
         writer: writer_id(&options.project, pipeline),
         former_writer: None,
+        retired_writers: Vec::new(),
         allows_new_writer: sink.allow_new_writer,
         accepts_gaps: options.stream.accepts_gaps,
         has_other_appends: other_sinks.any(appends_valid_rows),
@@ -328,8 +329,10 @@ struct SinkDataset {
     discarded: Vec<DiscardedCheckpoint>,
     /// Whether it has rows before the run.
     has_rows: bool,
-    /// Whether its state has loads of other scenarios.
-    has_other_writers: bool,
+    /// See [`DatasetState::other_writers`].
+    other_writers: Vec<String>,
+    /// See [`StoredDataset::has_cleared_writer`].
+    is_cleared: bool,
     /// The inputs of the last load, if the scenario builds on this output.
     counted_inputs: Option<Fingerprint>,
     /// The last load, if the sink appends the whole input of each batch.
@@ -544,16 +547,20 @@ impl Datasets {
         self.by_sink.get(sink).is_some_and(|it| it.has_rows)
     }
 
-    /// Whether other scenarios have written to the dataset of a sink.
-    pub(super) fn has_other_writers(&self, sink: &SinkNode) -> bool {
-        let dataset = self.by_sink.get(&sink.name);
-        dataset.is_some_and(|dataset| dataset.has_other_writers)
+    /// The names of the other scenarios that write to the dataset of a sink.
+    pub(super) fn other_writers(&self, sink: &SinkNode) -> Vec<String> {
+        let dataset = self.by_sink.get(&sink.name).into_iter();
+        let ids = dataset.flat_map(|dataset| &dataset.other_writers);
+        ids.map(|id| id.replace('\0', "/")).collect()
     }
 
-    /// Whether the table of a data sink has rows that stay unless the run delivers their keys.
+    /// Whether the table of a data sink may have rows of this scenario, which stay unless the run
+    /// delivers their keys.
     pub(super) fn keeps_keys(&self, sink: &SinkNode) -> bool {
         let keeps_rows = self.by_sink.get(&sink.name).is_some_and(|dataset| {
-            dataset.has_rows && dataset.spec.resolution != Resolution::FullRefresh
+            dataset.has_rows
+                && !dataset.is_cleared
+                && dataset.spec.resolution != Resolution::FullRefresh
         });
         keeps_rows && sink.route != RowRoute::Invalid && has_key(sink)
     }
@@ -802,19 +809,8 @@ impl SinkDataset {
         let is_known = stored.is_some() || spec.resolution == Resolution::FullRefresh;
         let stored = stored.unwrap_or_default();
 
-        // A new writer would not delete the rows that its intervals had under the earlier name.
-        let owns_rows = spec.owns_interval_rows();
-
-        // The other sinks follow one that appends, so that they keep a checkpoint in common.
-        let has_append = pipeline.sinks.iter().any(rejects_new_writer);
-        if owns_rows || has_append || adopts_intervals(&spec, &stored) {
-            spec.former_writer = match stored.former_writer(&spec) {
-                Err(conflict) if owns_rows || rejects_new_writer(sink) => {
-                    return Err(conflict.into_error(&sink.name, &spec).into());
-                }
-                found => found.unwrap_or_default(),
-            };
-        }
+        spec.former_writer = find_former_writer(pipeline, sink, &spec, &stored)?;
+        spec.retired_writers = retired_writers(pipeline, &spec, &stored);
 
         let mut reconciled = match reconcile_state(pipeline, &spec, &stored) {
             // Users may restore or edit a quarantine.
@@ -864,7 +860,8 @@ impl SinkDataset {
             counted_inputs: last_load.filter(|_| is_read).and_then(|load| load.inputs),
             can_load_empty: can_load_empty(pipeline, sink, &spec, &stored, options),
             dropped_columns: state.and_then(|it| dropped_columns_notice(sink, &spec, it, options)),
-            has_other_writers: state.is_some_and(|it| has_other_writers(it, &spec)),
+            other_writers: state.map(|it| it.other_writers(&spec)).unwrap_or_default(),
+            is_cleared: stored.has_cleared_writer(&spec),
             spec,
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
             checkpoint: reconciled.writer.checkpoint,
@@ -875,9 +872,47 @@ impl SinkDataset {
     }
 }
 
-fn has_other_writers(state: &DatasetState, spec: &DatasetSpec) -> bool {
-    let own = spec.former_writer.as_ref().unwrap_or(&spec.writer);
-    state.writers.keys().any(|writer| writer != own)
+/// The value for [`DatasetSpec::former_writer`].
+fn find_former_writer(
+    pipeline: &Pipeline,
+    sink: &SinkNode,
+    spec: &DatasetSpec,
+    stored: &StoredDataset,
+) -> Result<Option<String>, EngineError> {
+    // A new writer would not delete the rows that its intervals had under the earlier name.
+    let owns_rows = spec.owns_interval_rows();
+
+    // The other sinks follow one that appends, so that they keep a checkpoint in common.
+    let has_append = pipeline.sinks.iter().any(rejects_new_writer);
+    if !owns_rows && !has_append && !adopts_progress(pipeline, spec, stored) {
+        return Ok(None);
+    }
+
+    match stored.former_writer(spec) {
+        Err(conflict) if owns_rows || rejects_new_writer(sink) => {
+            Err(conflict.into_error(&sink.name, spec).into())
+        }
+        found => Ok(found.unwrap_or_default()),
+    }
+}
+
+/// The value for [`DatasetSpec::retired_writers`]. Other writers only matter to a merge with
+/// `order=` that may be the replica of a feed.
+fn retired_writers(pipeline: &Pipeline, spec: &DatasetSpec, stored: &StoredDataset) -> Vec<String> {
+    let retires = spec.resolution == Resolution::Adopt
+        && spec.mode.order().is_some()
+        && follows_table_versions(pipeline);
+
+    match &stored.state {
+        Some(state) if retires => state.removed_writers(spec),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether a source reads the new versions of a table, which may have a change data feed.
+fn follows_table_versions(pipeline: &Pipeline) -> bool {
+    let mut sources = pipeline.sources();
+    sources.any(|(_, source)| source.only_new && source.location.format.is_versioned())
 }
 
 impl Findings {
@@ -1070,12 +1105,13 @@ fn discarded_checkpoints(spec: &DatasetSpec, stored: &StoredDataset) -> Vec<Disc
         .collect()
 }
 
-/// Whether `--adopt` looks for the intervals of an earlier name, even if no rows would be duplicated
-/// without them. A writer that merely belongs to another workspace is not enough.
-fn adopts_intervals(spec: &DatasetSpec, stored: &StoredDataset) -> bool {
+/// Whether `--adopt` looks for the intervals or the table versions of an earlier name, even if no
+/// rows would be duplicated without them. A writer that merely belongs to another workspace is not
+/// enough.
+fn adopts_progress(pipeline: &Pipeline, spec: &DatasetSpec, stored: &StoredDataset) -> bool {
     let state = stored.state.as_ref();
     spec.resolution == Resolution::Adopt
-        && spec.interval.is_some()
+        && (spec.interval.is_some() || follows_table_versions(pipeline))
         && !spec.allows_new_writer
         && state.is_some_and(|state| state.possible_writers(spec).next().is_some())
 }

@@ -15,25 +15,46 @@ use runi_model::sql::{Influence, LineageCertainty};
 pub(super) fn ordered_sinks(pipeline: &Pipeline, datasets: &Datasets, name: &str) -> OrderedSinks {
     let mut sinks = OrderedSinks::default();
     for sink in &pipeline.sinks {
-        if sink.mode.order().is_none() || !reads(lineage(pipeline, sink), name) {
-            continue;
-        }
-
-        let follows_source = followed_source(pipeline, sink).is_some_and(|(it, _)| it.name == name);
-        if follows_source && !datasets.has_other_writers(sink) {
-            sinks.has_replica = true;
-        } else {
+        if ranks_rows(pipeline, datasets, sink, name) {
             let fields = sinks.ranking.get_or_insert_default();
             add_ranking_fields(fields, pipeline, sink, name);
+
+            if follows(pipeline, sink, name) {
+                fields.other_writers.extend(datasets.other_writers(sink));
+            }
+        } else if orders_rows(pipeline, sink, name) {
+            sinks.has_replica = true;
         }
     }
     sinks
 }
 
+/// Whether `sink` has `order=`, and is not a replica of this `source`. Its stored rows then compete
+/// with those of the source.
+pub(super) fn ranks_rows(
+    pipeline: &Pipeline,
+    datasets: &Datasets,
+    sink: &SinkNode,
+    source: &str,
+) -> bool {
+    let is_replica = follows(pipeline, sink, source) && datasets.other_writers(sink).is_empty();
+    orders_rows(pipeline, sink, source) && !is_replica
+}
+
+/// Whether `sink` has `order=`, and gets rows of this `source`.
+fn orders_rows(pipeline: &Pipeline, sink: &SinkNode, source: &str) -> bool {
+    sink.mode.order().is_some() && reads(lineage(pipeline, sink), source)
+}
+
+fn follows(pipeline: &Pipeline, sink: &SinkNode, source: &str) -> bool {
+    followed_source(pipeline, sink).is_some_and(|(node, _)| node.name == source)
+}
+
 /// Whether the rows of this run replace the stored rows and tombstones of `sink`, whatever their
 /// ordering values are. Call it after the sources were opened.
 pub(super) fn is_feed_replica(pipeline: &Pipeline, sink: &SinkNode, context: &RunContext) -> bool {
-    followed_feed(pipeline, sink, context).is_some() && !context.datasets.has_other_writers(sink)
+    followed_feed(pipeline, sink, context).is_some()
+        && context.datasets.other_writers(sink).is_empty()
 }
 
 /// Whether a row that is older than a tombstone of `sink` may have been inserted again after the feed

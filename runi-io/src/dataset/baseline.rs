@@ -147,7 +147,7 @@ impl Baseline {
 }
 
 /// The stored writer whose loads a new one continues: after a certain rename, or on request.
-fn former_writer(state: &DatasetState, spec: &DatasetSpec) -> Option<String> {
+pub(super) fn former_writer(state: &DatasetState, spec: &DatasetSpec) -> Option<String> {
     if state.writers.contains_key(&spec.writer) {
         return None;
     }

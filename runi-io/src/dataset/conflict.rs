@@ -625,6 +625,12 @@ pub enum StateNotice {
     WriterAdopted { writer: String },
 
     #[error(
+        "no longer counts the removed scenario `{writer}` as a writer, so a change from a feed may \
+         replace its rows, whatever their ordering values are"
+    )]
+    WriterRetired { writer: String },
+
+    #[error(
         "also has rows of the scenario `{scenario}`; if that was this scenario's earlier name, \
          they are added again"
     )]

@@ -116,6 +116,10 @@ pub struct DatasetState {
     pub reload_pending: BTreeMap<String, BTreeSet<Interval>>,
     /// By writer ID; see [`DatasetSpec::writer`].
     pub writers: BTreeMap<String, WriterState>,
+    /// The IDs of the writers with a checkpoint whose rows were all deleted, as by the full refresh
+    /// of another writer, and that have not committed since.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    cleared_writers: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tombstones: Option<StoredTombstones>,
     /// The rules that all stored rows satisfy, if that is known.

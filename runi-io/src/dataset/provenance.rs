@@ -404,6 +404,10 @@ pub struct WriterState {
     /// Whether the rows of some intervals lack their [`LoadId`], because they were upserted or
     /// overwritten.
     pub(super) has_untagged_intervals: bool,
+    /// Whether the user has confirmed that it no longer writes. Its loads stay recorded in case it
+    /// returns, and its next commit resets this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retired: bool,
 }
 
 impl WriterState {
@@ -515,6 +519,7 @@ impl WriterState {
             unique_key: Vec::new(),
             has_diverged: false,
             has_untagged_intervals: false,
+            is_retired: false,
         }
     }
 

@@ -145,6 +145,17 @@ impl StoredDataset {
             || state.is_none_or(|state| state.has_untracked_rows)
     }
 
+    /// Whether all rows of the writer were deleted, as by the full refresh of another one, and it
+    /// cannot have loaded any since, not even under another name.
+    #[must_use]
+    pub fn has_cleared_writer(&self, spec: &DatasetSpec) -> bool {
+        !self.may_have_untracked_rows()
+            && self.state.as_ref().is_some_and(|state| {
+                state.cleared_writers.contains(&spec.writer)
+                    && state.possible_writers(spec).next().is_none()
+            })
+    }
+
     /// Compares a sink with the stored state. A run calls this before it reads any source.
     ///
     /// # Errors
@@ -297,6 +308,10 @@ impl StoredDataset {
         if let Some(former) = &baseline.former_writer {
             let writer = former.replace('\0', "/");
             notices.push(StateNotice::WriterAdopted { writer });
+        }
+        for retired in &spec.retired_writers {
+            let writer = retired.replace('\0', "/");
+            notices.push(StateNotice::WriterRetired { writer });
         }
 
         if baseline.keeps_layout(spec) {

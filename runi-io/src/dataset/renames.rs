@@ -1,5 +1,6 @@
 //! Recognizes a writer under another name.
 
+use super::baseline::former_writer;
 use super::{DatasetSpec, DatasetState, Fingerprint, Resolution, StateConflict, WriterState};
 use runi_model::interval::Interval;
 
@@ -48,6 +49,32 @@ impl DatasetState {
             .iter()
             .filter(move |(id, writer)| spec.may_be(KnownWriter::of(id, writer)))
             .map(|(_, writer)| writer)
+    }
+
+    /// The IDs of the writers that share the dataset with that of `spec`. This leaves out its former
+    /// name, and the writers that are retired.
+    #[must_use]
+    pub fn other_writers(&self, spec: &DatasetSpec) -> Vec<String> {
+        let own = former_writer(self, spec).unwrap_or_else(|| spec.writer.clone());
+        self.writers
+            .iter()
+            .filter(|(id, writer)| **id != own && !writer.is_retired)
+            .map(|(id, _)| id.clone())
+            .filter(|id| !spec.retired_writers.contains(id))
+            .collect()
+    }
+
+    /// The [other writers](Self::other_writers) whose scenarios the workspace no longer has. Only the
+    /// user knows that they are gone, because a renamed scenario looks the same until it runs.
+    #[must_use]
+    pub fn removed_writers(&self, spec: &DatasetSpec) -> Vec<String> {
+        let others = self.other_writers(spec);
+        self.known_writers()
+            .filter(|writer| others.iter().any(|id| id == writer.id))
+            .filter(|writer| spec.shares_workspace(*writer))
+            .filter(|writer| spec.has_scenario(writer.scenario) == Some(false))
+            .map(|writer| writer.id.to_owned())
+            .collect()
     }
 
     /// The [possible writers](Self::possible_writers), and those of other workspaces.

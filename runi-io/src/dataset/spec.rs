@@ -43,6 +43,10 @@ pub struct DatasetSpec {
     /// The stored writer whose loads this one takes over with `--adopt`; see
     /// [`StoredDataset::former_writer`](super::StoredDataset::former_writer).
     pub former_writer: Option<String>,
+    /// The IDs of the writers that no longer write to the dataset, as `--adopt` confirms; see
+    /// [`DatasetState::removed_writers`](super::DatasetState::removed_writers).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_writers: Vec<String>,
     /// Whether the rows of unknown writers are those of other scenarios: `allow_new_writer=true`.
     pub allows_new_writer: bool,
     /// The slugs of all scenarios in the workspace, if they are known. Only planning needs them.
@@ -132,6 +136,7 @@ impl DatasetSpec {
             scenario: String::new(),
             writer: String::new(),
             former_writer: None,
+            retired_writers: Vec::new(),
             allows_new_writer: false,
             scenarios: None,
             code: Fingerprint::default(),

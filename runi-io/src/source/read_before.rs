@@ -78,6 +78,8 @@ pub struct RankingFields {
     /// The inputs of keys, of computed ordering values and of conditions that can drop a row, which
     /// an update must not change.
     pub fixed: BTreeSet<String>,
+    /// The names of the writers without which a sink would be a replica, for messages.
+    pub other_writers: BTreeSet<String>,
 }
 
 /// What earlier runs have read.

@@ -651,6 +651,146 @@ def test_a_feed_does_not_override_the_newer_rows_of_another_scenario(runi, tmp_p
     replica.assert_fails("a deleted row")
 
 
+def rename_workspace(replica):
+    replica.write("Runi.toml", '[workspace]\nname = "renamed"\n')
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+def test_a_renamed_workspace_misses_no_lower_ordering_value(runi, tmp_path, deletes):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes)
+    replica.table().update(new_values={"part": 0}, predicate="id = 2")
+    rename_workspace(replica)
+    replica.assert_fails("`runi run copy --adopt`")
+
+    replica.run("run", "copy", "--adopt")
+    assert replica.rows("copy") == replica.rows("t")
+
+    replica.table().update(new_values={"part": 0}, predicate="id = 1")
+    replica.assert_catches_up()
+
+
+def test_a_reread_hides_no_change_that_may_reveal_another_winner(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"])
+    feature = replica.read("features/f.dsl").rstrip()
+    add_writer(replica)
+    replica.table().update(new_values={"part": 0}, predicate="id = 2")
+    replica.assert_fails("`part` has decreased")
+
+    sink = '@sink(type=delta, path="second", name=second, contract=Row, mode=merge)'
+    shared = replica.read("features/f.dsl")
+    replica.write("features/f.dsl", shared.replace(feature, f"{feature}\n  {sink}"))
+
+    replica.assert_fails("skips its deletes")
+
+
+def test_a_renamed_scenario_stays_a_replica(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    feature = replica.read("features/f.dsl")
+    replica.write("features/f.dsl", feature.replace("Scenario: Copy", "Scenario: Twin"))
+
+    replica.table().delete("id = 2")
+
+    replica.assert_catches_up()
+
+
+def test_a_removed_writer_is_retired_until_it_returns(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    alone = replica.read("features/f.dsl")
+    add_writer(replica)
+    shared = replica.read("features/f.dsl")
+    replica.table().delete("id = 2")
+    assert "E0803" in replica.run("run", "copy", "--adopt", exit=1)
+
+    replica.write("features/f.dsl", alone)
+    replica.assert_fails("also has rows of")
+    replica.run("run", "copy", "--adopt")
+    assert [row["v"] for row in replica.rows("copy")] == ["new", "other"]
+
+    replica.table().delete("id = 1")
+    replica.assert_catches_up()
+
+    replica.write("features/f.dsl", shared)
+    replica.write("in.csv", "id,part,v\n1,9,other\n7,7,other\n")
+    replica.run("run", "other")
+    replica.table().delete("id = 0")
+    replica.assert_fails("a deleted row")
+
+
+def test_a_full_refresh_reloads_all_feeds_of_a_table(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    second = scenario(
+        "Second",
+        'type=delta, path="u", contract=Change, since=last, deleted=gone',
+        '  @sink(type=delta, path="copy", contract=Row, mode=merge, delete="gone")\n',
+    )
+    replica.write("features/f.dsl", replica.read("features/f.dsl") + second)
+    replica.put([0], configuration=FEED)
+    write_deltalake(tmp_path / "u", rows([9], "new"), configuration=FEED)
+    replica.run("run", "copy")
+    replica.run("run", "second", "--accept-gaps")
+
+    replica.run("run", "--full-refresh", "--yes")
+
+    assert [row["id"] for row in replica.rows("copy")] == [0, 9]
+
+
+def test_a_checkpoint_passes_versions_without_rows(runi, tmp_path):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put([0], configuration=FEED)
+    replica.put([1], mode="append")
+    replica.run("run")
+    replica.table().optimize.compact()
+    replica.table().alter.set_table_description("compacted")
+    replica.run("run")
+
+    # The first idle run may still record that it had no input.
+    replica.run("run")
+    version = DeltaTable(tmp_path / "copy").version()
+    replica.run("run")
+    assert DeltaTable(tmp_path / "copy").version() == version
+
+    replica.table().create_checkpoint()
+    for expired in range(3):
+        (tmp_path / "t/_delta_log" / f"{expired:020}.json").unlink()
+    replica.put([2], mode="append")
+
+    replica.assert_catches_up()
+
+
+def test_the_ordered_versions_of_a_key_can_be_deleted(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"], deletes=True)
+    for part in [7, 5, 6]:
+        append(replica, id=1, part=part)
+    replica.run("run")
+    parts = lambda: [row["part"] for row in replica.rows("copy")]
+
+    replica.table().delete("id = 1 and part = 1")
+    replica.run("run")
+    assert parts() == [0, 7, 2]
+
+    replica.table().delete("part = 7")
+    replica.run("run")
+    assert parts() == [0, 6, 2]
+
+    replica.table().delete("id = 1")
+    replica.assert_catches_up()
+
+
+@pytest.mark.parametrize("ordered", [[], ["Row"]], ids=["plain", "ordered"])
+def test_a_null_key_can_be_repaired_or_deleted(runi, tmp_path, ordered):
+    replica = ordered_replica(runi, tmp_path, ordered, deletes=True)
+    for part in [5, 6, 7]:
+        append(replica, id=None, part=part)
+    replica.run("run")
+
+    replica.table().update(new_values={"id": 5}, predicate="part = 5")
+    assert "quarantined" not in replica.run("run")
+    assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2, 5]
+
+    replica.table().delete("id is null")
+    replica.assert_catches_up()
+
+
 @pytest.mark.parametrize(("strict", "kept"), [("Change", ["new"]), ("Row", [])])
 def test_only_the_source_contract_keeps_the_last_valid_version(
     runi, tmp_path, strict, kept

@@ -726,6 +726,7 @@ impl StateUpdate {
             refresh_pending: BTreeSet::new(),
             reload_pending: BTreeMap::new(),
             writers: BTreeMap::new(),
+            cleared_writers: BTreeSet::new(),
             tombstones: None,
             validation: None,
             times: TimeIndex::default(),

@@ -17,6 +17,7 @@ impl StateUpdate {
         let mut writer = baseline.writer(current, spec);
         writer.scenario.clone_from(&spec.scenario);
         writer.unique_key = spec.unique_key().to_vec();
+        writer.is_retired = false;
 
         match &self.change {
             LoadChange::Rewrite => return,
@@ -36,8 +37,14 @@ impl StateUpdate {
         if let Some(former) = &baseline.former_writer {
             state.writers.remove(former);
         }
+        for (id, other) in &mut state.writers {
+            other.is_retired |= spec.adopts() && spec.retired_writers.contains(id);
+        }
+
         if self.starts_over() {
-            state.writers.clear();
+            let cleared = std::mem::take(&mut state.writers).into_iter();
+            let cleared = cleared.filter(|(_, other)| other.checkpoint.is_some());
+            state.cleared_writers.extend(cleared.map(|(id, _)| id));
             state.has_untracked_rows = spec.is_per_interval;
             state.adopters = None;
         } else if baseline.loads(spec) == RecordedLoads::InDoubt {
@@ -61,6 +68,7 @@ impl StateUpdate {
         if let Some(adopters) = &mut state.adopters {
             adopters.insert(spec.writer.clone());
         }
+        state.cleared_writers.remove(&spec.writer);
         state.writers.insert(spec.writer.clone(), writer);
     }
 
