@@ -158,11 +158,11 @@ impl<'a> Totals<'a> {
         }
     }
 
-    /// Whether a response has a total of 0 records.
+    /// Whether the value in `total=` is 0. An error message can have a total of 0 as well, so a
+    /// detected one proves nothing.
     pub(super) fn is_zero_in(&self, headers: &HeaderMap, envelope: &Envelope<'_>) -> bool {
-        let is_zero =
-            |it: &Total| it.unit == TotalUnit::Records && !it.is_unrelated && it.value == 0;
-        self.find(headers, Some(envelope)).iter().any(is_zero)
+        let totals = self.find(headers, Some(envelope));
+        matches!(self.hint, PageHint::Named(_)) && totals.iter().any(|it| it.value == 0)
     }
 
     pub(super) fn is_empty(&self) -> bool {

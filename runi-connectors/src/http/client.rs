@@ -59,6 +59,11 @@ pub(super) enum RequestError {
          the content changes with each request, write `recheck=false`"
     )]
     Unconfirmed,
+    #[error(
+        "the response has no length, so it may be cut off, and the server answered a second \
+         request for it with {0}; if it can only be downloaded once, write `recheck=false`"
+    )]
+    Unrepeatable(StatusCode),
     /// The request did not reach the server.
     #[error("{0}; {RETRY_HINT}")]
     Refused(String),

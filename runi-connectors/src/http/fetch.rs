@@ -59,6 +59,11 @@ pub(super) fn fetch_page(
             Err(RequestError::Status(status)) if is_page_rejected(status) => {
                 return Err(RequestError::Unconfirmed);
             }
+            Err(RequestError::Status(status))
+                if status.is_client_error() && longest_unframed > 0 =>
+            {
+                return Err(RequestError::Unrepeatable(status));
+            }
             Err(error) => return Err(error),
         }
 

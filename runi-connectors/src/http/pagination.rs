@@ -4,8 +4,7 @@
 //! links and totals that are detected by their names only judge the end. It is an error if a page
 //! or a total was announced and has not arrived. A next page that is rejected, repeated or
 //! endlessly empty is an error too, unless a flag or a total had marked the last page. `more=` and
-//! `total=` replace the detection, and so does `next=` for links and cursors once it has led to a
-//! page.
+//! `total=` replace the detection.
 
 use super::announcements::{NextPageSigns, Totals, header_token};
 use super::boundary::PageSnapshot;
@@ -160,9 +159,6 @@ pub(super) struct Paginator<'a> {
     is_flag_refuted: bool,
     /// The name in `next=`, if the first page has records but no such field or header.
     absent_next: Option<String>,
-    /// Whether the field or header in `next=` has announced a page, which shows that it is the
-    /// right one.
-    is_next_proven: bool,
     /// Whether the latest page has no array of records, and states that there are none.
     is_declared_empty: bool,
     totals: Totals<'a>,
@@ -206,7 +202,6 @@ impl<'a> Paginator<'a> {
             is_marked_last: false,
             is_flag_refuted: false,
             absent_next: None,
-            is_next_proven: false,
             is_declared_empty: false,
             totals: Totals::new(&request.total, skipped_records, skipped_pages),
             has_root: false,
@@ -448,19 +443,12 @@ impl<'a> Paginator<'a> {
         // A response without a body is not the page that the previous one announced.
         if announces_next || !is_blank {
             let followed = next.as_ref().and_then(|_| self.next_field(envelope));
-            self.is_next_proven |=
-                followed.is_some() && !matches!(self.request.pagination, Pagination::LinkHeader);
-
-            // Other links and cursors then serve another purpose, such as a later synchronization.
-            // A flag still counts, because it shows that the server has withheld the cursor.
-            let is_overruled =
-                self.is_next_proven && next.is_none() && !is_blank && signs.has_more != Some(true);
-            self.announced_by = signs.announced_by.filter(|_| !is_overruled).or(followed);
+            self.announced_by = signs.announced_by.or(followed);
         }
         self.step(next, signs.has_more, is_empty)
     }
 
-    /// Whether a status or a total shows that missing records are not due to a wrong `root=`.
+    /// Whether the status or `total=` shows that missing records are not due to a wrong `root=`.
     fn declares_empty(&self, response: &ApiResponse, envelope: &Envelope<'_>) -> bool {
         response.status == StatusCode::NO_CONTENT
             || (envelope.may_omit_records() && self.totals.is_zero_in(&response.headers, envelope))

@@ -733,8 +733,8 @@ def test_offsets_can_count_from_one(api, client, is_complete):
 @pytest.mark.parametrize("pagination", [CURSOR, ", page=page", ", next=none"])
 @pytest.mark.parametrize(
     ("arguments", "response"),
-    [("", {"totalItems": 0}), (", total=hits", {"hits": 0}), ("", (204, {}, ""))],
-    ids=["detected total", "named total", "204"],
+    [(", total=hits", {"hits": 0}), ("", (204, {}, ""))],
+    ids=["named total", "204"],
 )
 def test_an_empty_result_may_omit_its_records(
     api, client, pagination, arguments, response
@@ -749,6 +749,7 @@ def test_an_empty_result_may_omit_its_records(
     ("response", "message"),
     [
         ({"hits": 0}, "`total=`"),
+        ({"total": 0, "status": "error", "message": "invalid token"}, "`total=`"),
         ({"message": "busy"}, "`root=`"),
         ({"totalItems": 0, "error": "quota"}, "reports an error"),
         ({"totalItems": 0, "items": RECORDS}, "`root=`"),
@@ -778,17 +779,21 @@ def test_a_named_field_tells_a_last_page_from_an_error(api, client, argument):
     assert client.records() == RECORDS
 
 
-def test_a_proven_next_overrules_other_cursors(api, client):
+@pytest.mark.parametrize(
+    "sign",
+    [{"nextSyncToken": "a"}, {"next_page_url": "/items?page=3"}, {"has_more": True}],
+)
+def test_only_more_none_overrules_an_announcement(api, client, sign):
     first = {"data": RECORDS[:3], "next": 2}
-    last = {"data": RECORDS[3:], "nextSyncToken": "a"}
+    last = {"data": RECORDS[3:]} | sign
 
     serve(api, client, CURSOR, [last | {"next": None}])
-    client.fails("has another page", "`more=none`")
-
-    serve(api, client, CURSOR, [first, last | {"has_more": True}])
-    client.fails("announced", "`more=none`")
+    client.fails("E2106", "`more=none`")
 
     serve(api, client, CURSOR, [first, last])
+    client.fails("announced", "`more=none`")
+
+    serve(api, client, f"{CURSOR}, more=none", [first, last])
     assert client.records() == RECORDS
 
 
@@ -1094,6 +1099,14 @@ def test_confirming_a_body_does_not_silently_use_up_a_scroll(api, client):
     client.define(f"{api.url}?scroll=open", "", "csv")
 
     client.fails("may be cut off", "`recheck=false`")
+
+
+def test_a_one_time_download_without_a_length_names_recheck(api, client):
+    responses = iter([(200, NO_LENGTH, CSV)])
+    api.respond = lambda query: next(responses, (403, {}, ""))
+    client.define(api.url, ", next=none", "csv")
+
+    client.fails("403", "`recheck=false`")
 
 
 def test_a_refused_connection_leaves_the_target_unchanged(api, client):
