@@ -6,14 +6,16 @@
 
 use super::api::{RunRequirement, ScenarioFacts};
 use super::feature::CheckedScenario;
-use super::location::{ResolvedEndpoint, SinkMode};
-use super::since::SinceArgument;
+use super::location::SinkMode;
 use super::sources::source_node;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::privacy::SENSITIVE_LEAK;
 use runi_model::diagnostics::sinks::cannot_materialize;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat};
 use runi_model::schedule::ScheduleTrigger;
+
+const ORDER_HELP: &str = "declare `order=` only in the `@key` of the source, and write that column \
+                          to the sink unchanged; or remove `@materialize`";
 
 /// Checks the parts of a scenario, adds their requirements, and returns their facts.
 /// `errors_before` is the number of errors before the scenario was checked.
@@ -55,6 +57,7 @@ pub(super) fn check_parts(
                 .or_else(|| changed_time_range(whole, &part))
                 .or_else(|| lossy_storage(&part))
                 .or_else(|| changed_batches(whole, &part))
+                .or_else(|| key_across_batches(whole, &part))
         } else {
             changed_reference(whole, &part)
                 .or_else(|| changed_time_range(whole, &part))
@@ -170,26 +173,17 @@ fn changed_batches(
     whole: &CheckedScenario<'_, '_>,
     producer: &CheckedScenario<'_, '_>,
 ) -> Option<Diagnostic> {
-    let stored = &producer.sinks.sinks.first()?.endpoint;
-    if stored.mode == SinkMode::Overwrite {
+    let stored = producer.sinks.sinks.first()?;
+    if stored.endpoint.mode == SinkMode::Overwrite {
         return None;
     }
-
-    // A log has no updates, so an appended table holds the same rows.
-    let is_log = |source: &ResolvedEndpoint, node: &SourceNode| {
-        let contract = node.contract.as_ref().map(|binding| &binding.contract);
-        matches!(source.since, Some(SinceArgument::Last))
-            && contract.is_none_or(|contract| contract.primary_key().is_none())
-    };
-    let endpoints = producer.checker.endpoints.iter();
-    let has_updates = endpoints
-        .zip(source_nodes(producer))
-        .any(|(source, (_, node))| source.since.is_some() && !is_log(source, node));
+    let stored_order = stored.node.as_ref()?.mode.order();
 
     let mut sinks = whole.sinks.sinks.iter();
     sinks.find_map(|sink| {
-        let (message, help) = match (stored.mode, sink.endpoint.mode) {
-            _ if sink.node.as_ref()?.route == RowRoute::Invalid => return None,
+        let node = sink.node.as_ref()?;
+        let (message, help) = match (stored.endpoint.mode, sink.endpoint.mode) {
+            _ if node.route == RowRoute::Invalid => return None,
             _ if sink.endpoint.per_batch => (
                 "has `per_batch=true`, but could get several batches of a materialized step at once",
                 "remove `@materialize`",
@@ -199,10 +193,15 @@ fn changed_batches(
                 "remove `since=` from `@materialize` if all sinks append; or write this sink in a \
                  scenario of its own",
             ),
-            (SinkMode::Append, mode) if mode != SinkMode::Append && has_updates => (
+            (SinkMode::Append, mode) if mode != SinkMode::Append => (
                 "could get several versions of a row from a materialized step",
-                "store the latest version of each row: write `@materialize(key=…, since=…)` with \
-                 the `@key` of the source and a cursor column, such as `updated_at`",
+                "if it merges or replaces by the `@key` of the source, write \
+                 `@materialize(key=…, since=…)` with that key and a cursor column, such as \
+                 `updated_at`; otherwise, remove `@materialize`",
+            ),
+            _ if node.mode.order() != stored_order => (
+                "could keep another version of a row than the materialized step",
+                ORDER_HELP,
             ),
             _ => return None,
         };
@@ -210,6 +209,47 @@ fn changed_batches(
         let message = format!("`{}` {message}", sink.name);
         Some(cannot_materialize(sink.endpoint.span.clone(), message, help))
     })
+}
+
+/// A key is checked within one batch. Finds a key after an incremental step that several batches
+/// could violate together, although none of them does on its own.
+fn key_across_batches(
+    whole: &CheckedScenario<'_, '_>,
+    producer: &CheckedScenario<'_, '_>,
+) -> Option<Diagnostic> {
+    let stored = producer.sinks.sinks.first()?.node.as_ref()?;
+    if !stored.mode.is_incremental() {
+        return None;
+    }
+    let step = &producer.checker.nodes.get(stored.input.index())?.name;
+    let view = whole.checker.views.iter().find(|it| it.name == *step)?;
+
+    let later_steps = whole.checker.nodes.iter().skip(view.node.index() + 1);
+    let of_steps = later_steps.filter_map(|node| Some((node.contract.as_ref()?, None)));
+    let sinks = whole.sinks.sinks.iter().flat_map(|sink| &sink.node);
+    let of_sinks = sinks
+        .filter(|sink| sink.route != RowRoute::Invalid)
+        .filter_map(|sink| Some((sink.contract.as_ref()?, Some(sink.mode.key()))));
+
+    // A merged step has one row for each key, and a sink can only merge by that key.
+    let stored_key = stored.mode.key();
+    let includes_stored_key = |columns: &[String]| {
+        !stored_key.is_empty() && stored_key.iter().all(|name| columns.contains(name))
+    };
+    let key = of_steps.chain(of_sinks).find_map(|(binding, merge_key)| {
+        let mut keys = binding.contract.unique_columns();
+        keys.find(|&columns| merge_key != Some(columns) && !includes_stored_key(columns))
+    })?;
+
+    Some(cannot_materialize(
+        view.span.clone(),
+        format!(
+            "the key `{}` could be checked against several batches of `{step}` at once",
+            key.join(", ")
+        ),
+        "remove this key from the later steps and the sinks, and declare it for the source \
+         instead; or remove `@materialize`",
+    ))
 }
 
 /// The sources of a scenario with their names, in order.
@@ -249,28 +289,36 @@ fn changed_time_range(
     })
 }
 
-/// Finds a merge of intervals whose `order=` is inferred from a source or a step of another part.
-/// With `since=`, the table of the step applies that order instead.
+/// Finds a merge whose `order=` is inferred from a source or a step of another part. After a merged
+/// step, finds any merge with an order instead: the table of the step has already chosen the latest
+/// version, which may have a lower value if it comes from a change data feed.
 fn changed_order(
     whole: &CheckedScenario<'_, '_>,
     rest: &CheckedScenario<'_, '_>,
 ) -> Option<Diagnostic> {
-    if has_checkpoint(whole) {
-        return None;
-    }
+    let (_, producers) = whole.checker.scenario.parts.split_last()?;
+    let mut stored = producers.iter().filter_map(|part| part.sinks.first());
+    let has_merged_step = stored.any(|sink| sink.args.text("mode") == Some("merge"));
 
     std::iter::zip(&whole.sinks.sinks, &rest.sinks.sinks).find_map(|(uncut, cut)| {
-        let is_same = uncut.node.as_ref()?.mode.order() == cut.node.as_ref()?.mode.order();
+        let (expected, help) = if has_merged_step {
+            (None, ORDER_HELP)
+        } else {
+            (
+                uncut.node.as_ref()?.mode.order(),
+                "declare the order in the contract of the sink: \
+                 `@key(…, duplicates=keep_last, order=…)`",
+            )
+        };
 
-        (!is_same).then(|| {
+        (cut.node.as_ref()?.mode.order() != expected).then(|| {
             cannot_materialize(
                 uncut.endpoint.span.clone(),
                 format!(
                     "`@materialize` could change which version of a row `{}` keeps",
                     uncut.name
                 ),
-                "declare the order in the contract of the sink: \
-                 `@key(…, duplicates=keep_last, order=…)`",
+                help,
             )
         })
     })

@@ -307,6 +307,61 @@ fn cuts_that_could_change_incremental_loads_are_rejected() {
 }
 
 #[test]
+fn cuts_that_depend_on_the_number_of_pending_batches_are_rejected() {
+    let files = |contract: &str| {
+        format!("@source(type=csv, path=\"*.csv\", contract={contract}, since=last) as rows")
+    };
+    let (log, keyed) = (files("Id"), files("Row"));
+    let (tag, merged) = ("@materialize", "@materialize(key=id, since=n)");
+    let merge = "@sink(result, key=id, mode=merge)";
+    let keyed_append = "@sink(result, contract=Row, mode=append)";
+    let parity = "@step(name=Parity)\n    @do id = id % 2";
+    let keeps_dropped = "@sink(result, key=id, mode=merge, retract=false)";
+    let positive = "@step(name=Positive)\n    @do keep where n > 0";
+
+    let cases: &[(&[&str], &str)] = &[
+        (&[&log, COPIED, tag, merge], "several versions"),
+        (&[&keyed, COPIED, tag, keyed_append], "several batches"),
+        (
+            &[&keyed, COPIED, merged, parity, keeps_dropped],
+            "the key of a sink",
+        ),
+        (
+            &[&keyed, COPIED, merged, positive, keeps_dropped],
+            "must retract",
+        ),
+    ];
+    for &(lines, message) in cases {
+        let (_, report) = check_with("", lines);
+        assert_errors(&report, &["E0437"], message);
+        assert!(shown(&report).contains(message), "{}", shown(&report));
+    }
+
+    let drops_first = [keyed.as_str(), positive, merged, keeps_dropped];
+    assert_eq!(pipelines("", &drops_first, &[]).len(), 2);
+}
+
+#[test]
+fn only_the_source_orders_the_versions_of_a_merged_step() {
+    let unordered = "@source(type=csv, path=\"*.csv\", contract=Row, since=last) as rows";
+    let ordered = "@source(type=csv, path=\"*.csv\", contract=Version, since=last) as rows";
+    let feed = "@source(type=delta, path=\"s3://lake/a\", contract=Version, since=last) as rows";
+    let dated = "@step(name=First)\n    @do select id, id as n, date '2026-01-01' as day from rows";
+    let merged = "@materialize(key=id, since=n)";
+    let ordering_sink = "@sink(result, contract=Version, mode=merge)";
+
+    for (source, step) in [(unordered, dated), (feed, COPIED)] {
+        let (_, report) = check_with("", &[source, step, merged, ordering_sink]);
+        assert_errors(&report, &["E0437"], source);
+        assert!(shown(&report).contains("declare `order=` only"));
+    }
+
+    let merge = "@sink(result, key=id, mode=merge)";
+    let lines = [ordered, COPIED, merged, merge];
+    assert_eq!(pipelines("", &lines, &[]).len(), 2);
+}
+
+#[test]
 fn a_triggered_merge_cannot_combine_a_stored_step_with_another_input() {
     let errors = |sink: &str, codes: &[&str]| {
         let feature = format!(

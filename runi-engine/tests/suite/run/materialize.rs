@@ -291,13 +291,6 @@ Contract: Order
   n        int64  @required @range(min=0)
   version  int64  @required
 
-Contract: Latest
-  @key(id, duplicates=keep_last)
-
-  id       int64  @required
-  n        int64  @required
-  version  int64  @required
-
 Contract: Visit
   id   int64  @required
   day  date   @required
@@ -332,9 +325,9 @@ const APPENDED_FILES: Load = Load {
 const CHECKPOINTED_LOADS: [Load; 5] = [
     APPENDED_FILES,
     Load {
-        source: NEW_FILES,
-        tag: "@materialize",
-        sink: "contract=Latest, mode=merge",
+        source: NEW_KEYED_FILES,
+        tag: "@materialize(key=id, since=version)",
+        sink: r#"key=id, mode=merge, delete="n = 22""#,
     },
     Load {
         source: NEW_KEYED_FILES,

@@ -158,6 +158,59 @@ impl IncrementAnalysis<'_, '_, '_> {
                 ctx.emit(error);
             }
         }
+        if self.checker.ctx.error_count() == errors_before {
+            self.check_skipped_versions(&sink, node);
+        }
+    }
+
+    /// A part that catches up gets only the latest version of each row from a merged step. Reports
+    /// a sink in which an earlier version would have left a trace.
+    fn check_skipped_versions(&self, sink: &SinkFlow<'_>, node: &SinkNode) {
+        let (scenario, flow) = (self.checker.scenario, &sink.rows.flow);
+        if scenario.parts.is_empty()
+            || self.batching != Batching::Checkpoint
+            || sink.is_history()
+            || node.mode.key().is_empty()
+        {
+            return;
+        }
+
+        let mut steps = scenario.steps.iter().zip(&self.checker.step_views);
+        let merged = steps.find(|(step, view)| {
+            let tag = step.materialize.as_ref();
+            let since = tag.and_then(|tag| tag.value.text("since"));
+            since.is_some_and(|since| since != "last")
+                && self
+                    .flow(**view)
+                    .is_some_and(|it| !it.increments.is_disjoint(&flow.increments))
+        });
+        let Some((_, &step)) = merged else {
+            return;
+        };
+
+        let has_source_key = self.source_keys(sink).iter().any(|key| {
+            let is_stable = |it: &ColumnFlow| key.values.contains(&it.id) || !it.is_mutable;
+            key.values.is_subset(&ids(&sink.key)) && sink.key.iter().all(is_stable)
+        });
+        let drops_rows = flow.losses.values().any(|loss| loss.view > step);
+
+        let (message, help) = if !has_source_key {
+            (
+                "after `@materialize(since=…)`, the key of a sink must be the `@key` of its source",
+                "merge or replace by that key, without changing its values; or remove \
+                 `@materialize`",
+            )
+        } else if drops_rows && node.retractions.is_empty() {
+            (
+                "after `@materialize(since=…)`, a sink must retract the rows that are dropped",
+                "remove `retract=false`, or drop these rows before the tag; or remove \
+                 `@materialize`",
+            )
+        } else {
+            return;
+        };
+        let error = cannot_materialize(sink.span.clone(), message, help);
+        self.checker.ctx.emit(error);
     }
 
     /// Reports a materialized step that is merged into its table, unless that table replicates the
