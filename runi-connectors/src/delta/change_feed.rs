@@ -7,7 +7,7 @@
 use super::error::HistoryGap;
 use super::read::{ActiveFile, TableFiles};
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
-use arrow::compute::{cast, take};
+use arrow::compute::{can_cast_types, cast, take};
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::error::ArrowError;
 use arrow::row::{OwnedRow, RowConverter, SortField};
@@ -17,6 +17,7 @@ use roaring::RoaringTreemap;
 use runi_formats::parquet::{ColumnMapping, ParquetFile, ParquetReader, read_table_footers};
 use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::source::{OrderedSinks, RankingFields, ReadOptions, SourceReader, SourceSpec};
+use runi_io::types::{canonical_layout, from_arrow, type_name, widens};
 use runi_io::{StorageError, canonical};
 use runi_model::contract::{Contract, DuplicatePolicy, OnFail, UniqueKey};
 use runi_model::text::quoted;
@@ -183,27 +184,8 @@ pub(super) fn net_changes(
     let spec = table.spec;
     let hasher = RowHasher::new(table, fields, schema)?;
 
-    let mut changes = Vec::new();
-    let history = changed.iter().enumerate();
-    for (index, file) in history.filter(|(_, it)| it.kind != FileChange::Current) {
-        hasher
-            .hash_file(index, file, &mut changes)
-            .map_err(|error| match error {
-                StorageError::Io { source, .. } if source.kind() == ErrorKind::NotFound => {
-                    table.history_gap(&HistoryGap::ChangesVacuumed(file.version))
-                }
-                error => error,
-            })?;
-    }
-
-    changes
-        .sort_unstable_by_key(|change| (change.values, change.is_added, change.file, change.row));
-    let mut net: Vec<&RowChange> = Vec::new();
-    for equal in changes.chunk_by(|a, b| a.values == b.values) {
-        let (removed, added) = equal.split_at(equal.partition_point(|it| !it.is_added));
-        net.extend(added.iter().skip(removed.len()));
-        net.extend(removed.iter().skip(added.len()));
-    }
+    let changes = sorted_changes(&hasher, changed)?;
+    let mut net = cancel_equal_rows(&changes);
 
     // A row without a key has reached no sink, and is not a version of any other row.
     let mut keyless = net.clone();
@@ -242,6 +224,9 @@ pub(super) fn net_changes(
     if hasher.version_order().is_none() {
         check_unique(table, &survivors)?;
     }
+    if candidates.len() > appended.len() {
+        check_accepts_versions(table)?;
+    }
 
     net.retain(|change| !(change.is_added && keys.contains(&change.key)));
     net.extend(survivors.iter().copied());
@@ -252,21 +237,7 @@ pub(super) fn net_changes(
     let added_keys: HashSet<u128> = added.map(|change| change.key).collect();
     net.retain(|change| change.is_added || !added_keys.contains(&change.key));
 
-    let applies_deletes = spec.read_before.is_some_and(|it| it.applies_deletes);
-    if !(applies_deletes && spec.location.shape.deleted.is_some())
-        && let Some(deleted) = net.iter().find(|change| !change.is_added)
-    {
-        let version = changed.get(deleted.file).map_or(0, |file| file.version);
-        return Err(spec.bad_input(
-            table.display_name,
-            format!(
-                "has deleted rows in version {version}; to apply them, add a boolean field such as \
-                 `gone` to the contract of the source, `deleted=gone` to the source, and \
-                 `delete=\"gone\"` to each sink, which must have `mode=merge` or `mode=history`"
-            ),
-        ));
-    }
-
+    check_deletes(table, changed, &net)?;
     if let Some(ranking) = ordered_sinks(spec).and_then(|sinks| sinks.ranking.as_ref()) {
         check_ranking(&hasher, changed, ranking, &superseded, &survivors)?;
     }
@@ -281,6 +252,87 @@ pub(super) fn net_changes(
     Ok(groups
         .filter_map(|rows| selected_rows(changed, rows))
         .collect())
+}
+
+/// The rows that the commits have added and removed. Equal rows are adjacent, the removed ones first.
+fn sorted_changes(
+    hasher: &RowHasher<'_>,
+    changed: &[ChangedFile],
+) -> Result<Vec<RowChange>, StorageError> {
+    let table = hasher.table;
+
+    let mut changes = Vec::new();
+    let history = changed.iter().enumerate();
+    for (index, file) in history.filter(|(_, it)| it.kind != FileChange::Current) {
+        hasher
+            .hash_file(index, file, &mut changes)
+            .map_err(|error| match error {
+                StorageError::Io { source, .. } if source.kind() == ErrorKind::NotFound => {
+                    table.history_gap(&HistoryGap::ChangesVacuumed(file.version))
+                }
+                error => error,
+            })?;
+    }
+
+    changes
+        .sort_unstable_by_key(|change| (change.values, change.is_added, change.file, change.row));
+    Ok(changes)
+}
+
+/// Drops each pair of an added and a removed row with equal values from the [`sorted_changes`].
+fn cancel_equal_rows(changes: &[RowChange]) -> Vec<&RowChange> {
+    let mut net: Vec<&RowChange> = Vec::new();
+    for equal in changes.chunk_by(|a, b| a.values == b.values) {
+        let (removed, added) = equal.split_at(equal.partition_point(|it| !it.is_added));
+        net.extend(added.iter().skip(removed.len()));
+        net.extend(removed.iter().skip(added.len()));
+    }
+    net
+}
+
+/// Fails if a `net` change is a delete that the scenario would ignore.
+fn check_deletes(
+    table: &TableFiles<'_>,
+    changed: &[ChangedFile],
+    net: &[&RowChange],
+) -> Result<(), StorageError> {
+    let spec = table.spec;
+    let applies_deletes = spec.read_before.is_some_and(|it| it.applies_deletes);
+    if !(applies_deletes && spec.location.shape.deleted.is_some())
+        && let Some(deleted) = net.iter().find(|change| !change.is_added)
+    {
+        let version = changed.get(deleted.file).map_or(0, |file| file.version);
+        return Err(spec.bad_input(
+            table.display_name,
+            format!(
+                "has deleted rows in version {version}; to apply them, add a boolean field such as \
+                 `gone` to the contract of the source, `deleted=gone` to the source, and \
+                 `delete=\"gone\"` to each sink, which must have `mode=merge` or `mode=history`"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if the contract rejects an appended row together with an earlier row of its key. A replica
+/// would keep the earlier row, which a full run rejects.
+fn check_accepts_versions(table: &TableFiles<'_>) -> Result<(), StorageError> {
+    let rejects_all = table.spec.contract.is_some_and(|contract| {
+        contract.primary_key().is_some_and(|key| {
+            key.duplicates == DuplicatePolicy::RejectAll
+                && key.on_fail.unwrap_or(contract.on_fail) != OnFail::Warn
+        })
+    });
+    if !rejects_all {
+        return Ok(());
+    }
+
+    Err(table.spec.bad_input(
+        table.display_name,
+        "has a new row with the key of an earlier one, so its contract rejects both, but a sink \
+         may already have the earlier one; remove the duplicate, or let the contract of the source \
+         choose a row with `duplicates=keep_last` in its `@key`",
+    ))
 }
 
 fn check_unique(table: &TableFiles<'_>, rows: &[&RowChange]) -> Result<(), StorageError> {
@@ -351,12 +403,19 @@ fn check_ranking(
     superseded: &[&RowChange],
     replacements: &[&RowChange],
 ) -> Result<(), StorageError> {
-    let shared = if ranking.other_writers.is_empty() {
-        String::new()
+    let advice = if ranking.other_writers.is_empty() {
+        "reload with `--full-refresh`, which also deletes the rows of any other writer. If each \
+         key of the sink has only one source row, also remove `duplicates=` and `order=` from the \
+         `@key` of the source and of the sink; otherwise, replicate the table, and compute the \
+         sink from the whole replica"
+            .to_owned()
     } else {
         format!(
-            " The table of the sink also has rows of {}; if such a scenario was removed from the \
-             workspace, confirm that with `--adopt` instead.",
+            "the table of the sink also has rows of {}. If each key has only one writer and one \
+             source row, remove `duplicates=` and `order=` from the `@key` of the source and of \
+             the sink. If such a scenario was removed from the workspace, confirm that with \
+             `--adopt`. Otherwise, reload all writers: `--full-refresh` also deletes the rows of \
+             the others",
             quoted(&ranking.other_writers)
         )
     };
@@ -365,10 +424,7 @@ fn check_ranking(
             hasher.table.display_name,
             format!(
                 "has {change}, but several rows may compete for a key of a sink with `order=`, so \
-                 the new winner is unknown; reload with `--full-refresh`.{shared} If each key of \
-                 the sink has only one source row, also remove `duplicates=` and `order=` from the \
-                 `@key` of the source and of the sink; otherwise, replicate the table, and compute \
-                 the sink from the whole replica"
+                 the new winner is unknown; {advice}"
             ),
         )
     };
@@ -422,6 +478,38 @@ fn rejects_null(contract: &Contract, name: &str) -> bool {
         .is_some_and(|on_fail| on_fail != OnFail::Warn)
 }
 
+/// Fails if different values of a key `column` may be equal in its `field`, as "1" and "01" are in an
+/// integer. Rows are matched by their stored keys, but sinks merge on the converted ones.
+fn check_key_type(
+    table: &TableFiles<'_>,
+    column: &Field,
+    field: &Field,
+) -> Result<(), StorageError> {
+    let (from, to) = (column.data_type(), field.data_type());
+    let is_bytes = |ty: &DataType| {
+        let layout = canonical_layout(ty);
+        matches!(layout, DataType::Utf8View | DataType::BinaryView)
+    };
+
+    // The reader casts a number or a time back, and rejects it if it has changed.
+    let is_verified = from.is_primitive() && to.is_primitive() && can_cast_types(to, from);
+    let is_spelled_out = is_bytes(to) && (from.is_primitive() || is_bytes(from));
+    let types = from_arrow(from).zip(from_arrow(to));
+    if is_verified || is_spelled_out || types.is_some_and(|(from, to)| widens(&from, &to)) {
+        return Ok(());
+    }
+
+    let (name, stored, declared) = (column.name(), type_name(from), type_name(to));
+    Err(table.spec.bad_input(
+        table.display_name,
+        format!(
+            "has the key column `{name}` as {stored}, whose different values may be equal as \
+             {declared}, so its changed rows cannot be matched; declare the field as {stored} in \
+             the contract of the source, and reload with `--full-refresh`"
+        ),
+    ))
+}
+
 /// `rows` are sorted, and have the same file and direction.
 fn selected_rows(changed: &[ChangedFile], rows: &[&RowChange]) -> Option<ActiveFile> {
     let first = rows.first()?;
@@ -471,6 +559,8 @@ impl<'a> RowHasher<'a> {
         for (field, name) in fields.schema.fields().iter().zip(&fields.columns) {
             if let Some((_, column)) = name.as_ref().and_then(|name| schema.fields().find(name)) {
                 if key_fields.contains(&field.name()) {
+                    check_key_type(table, column, field)?;
+
                     let is_required = contract.is_some_and(|it| rejects_null(it, field.name()));
                     key.push(columns.len());
                     required_key.extend(is_required.then_some(columns.len()));

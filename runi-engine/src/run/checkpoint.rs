@@ -11,7 +11,7 @@ use super::RunOptions;
 use super::context::RunContext;
 use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
-use super::ordered_feeds::{ordered_sinks, ranks_rows};
+use super::ordered_feeds::{ordered_sinks, overrides_order, ranks_rows};
 use super::since::{
     IncrementalSource, NewRowFilter, OTHER_PARTS, OldRecords, ReadInputs, Redelivery, SinkKinds,
     SourceCheckpoint, SourceSettings,
@@ -413,6 +413,8 @@ impl ResumePoint {
     /// Fails if a feed was read from the start, and a table may have rows that the source has lost.
     /// Such a read has no deletes, so these rows would stay forever. Nor does it have the earlier
     /// versions of updated rows, which may outrank the current ones in a merge with `order=`.
+    ///
+    /// A replica would even replace newer rows, so its rows must have come from the same table.
     fn check_deletes(
         &self,
         pipeline: &Pipeline,
@@ -429,24 +431,38 @@ impl ResumePoint {
         for (node, source) in snapshots {
             let current = added.sources.get(&node.name);
             let is_feed = self.read.is_feed(&node.name);
-            let needs_changes = |sink: &SinkNode| {
-                source.location.shape.deleted.is_some()
-                    || is_feed && ranks_rows(pipeline, datasets, sink, &node.name)
-            };
 
-            let sinks = pipeline.sinks.iter();
-            for sink in sinks.filter(|it| datasets.keeps_keys(it) && needs_changes(it)) {
+            for sink in pipeline.sinks.iter().filter(|it| datasets.keeps_keys(it)) {
+                let needs_changes = source.location.shape.deleted.is_some()
+                    || is_feed && ranks_rows(pipeline, datasets, sink, &node.name);
+                let overrides = is_feed && overrides_order(pipeline, datasets, sink, &node.name);
+                if !needs_changes && !overrides {
+                    continue;
+                }
+
                 let checkpoint = load_checkpoint(pipeline, sink, datasets)?;
                 let mut read = checkpoint.before;
                 read.extend(checkpoint.added);
 
                 // The source may have had a name that the scenario no longer uses.
-                let has_other_rows = read.sources.iter().any(|(name, earlier)| {
-                    (*name == node.name || !self.sources.contains_key(name))
-                        && earlier.has_rows_outside(current)
+                let earlier: Vec<&SourceCheckpoint> = read
+                    .sources
+                    .iter()
+                    .filter(|(name, _)| **name == node.name || !self.sources.contains_key(*name))
+                    .map(|(_, earlier)| earlier)
+                    .collect();
+                let has_other_rows = earlier.iter().any(|it| it.has_rows_outside(current));
+                let has_other_origin = current.is_some_and(|current| {
+                    earlier.is_empty() || !earlier.iter().all(|it| it.precedes(current))
                 });
-                if has_other_rows || checkpoint.id == NO_CHECKPOINT {
-                    return Err(skipped_deletes_error(pipeline, &node.name, sink, datasets));
+
+                if checkpoint.id == NO_CHECKPOINT
+                    || needs_changes && has_other_rows
+                    || overrides && has_other_origin
+                {
+                    let error =
+                        skipped_deletes_error(pipeline, &node.name, sink, datasets, overrides);
+                    return Err(error);
                 }
             }
         }
@@ -735,6 +751,7 @@ fn skipped_deletes_error(
     source: &str,
     sink: &SinkNode,
     datasets: &Datasets,
+    replaces_newer_rows: bool,
 ) -> EngineError {
     let slug = &pipeline.slug;
     // The failed run has not committed its adoption.
@@ -756,10 +773,16 @@ fn skipped_deletes_error(
         String::new()
     };
 
+    let newer = if replaces_newer_rows {
+        " The rows of the source then replace those with the same key, even newer ones."
+    } else {
+        ""
+    };
+
     let why = format!(
         "source `{source}` has to be read from the start, which skips its deletes, so the table \
          would keep existing rows that the source no longer has; nothing was changed. To keep \
-         them, run `runi run {slug} {flags}` once. To delete all rows of the table and \
+         them, run `runi run {slug} {flags}` once.{newer} To delete all rows of the table and \
          reload it, preview that with `runi run {slug} --full-refresh`{rename}"
     );
     checkpoint_error(&sink.name, &why)

@@ -22,7 +22,7 @@ pub(super) fn ordered_sinks(pipeline: &Pipeline, datasets: &Datasets, name: &str
             if follows(pipeline, sink, name) {
                 fields.other_writers.extend(datasets.other_writers(sink));
             }
-        } else if orders_rows(pipeline, sink, name) {
+        } else if overrides_order(pipeline, datasets, sink, name) {
             sinks.has_replica = true;
         }
     }
@@ -37,8 +37,22 @@ pub(super) fn ranks_rows(
     sink: &SinkNode,
     source: &str,
 ) -> bool {
-    let is_replica = follows(pipeline, sink, source) && datasets.other_writers(sink).is_empty();
-    orders_rows(pipeline, sink, source) && !is_replica
+    orders_rows(pipeline, sink, source) && !is_replica(pipeline, datasets, sink, source)
+}
+
+/// Whether `sink` has `order=`, but ignores it for the rows of this `source` if that is a feed.
+pub(super) fn overrides_order(
+    pipeline: &Pipeline,
+    datasets: &Datasets,
+    sink: &SinkNode,
+    source: &str,
+) -> bool {
+    orders_rows(pipeline, sink, source) && is_replica(pipeline, datasets, sink, source)
+}
+
+/// Whether all candidates for a key of `sink` come from one key of this `source`.
+fn is_replica(pipeline: &Pipeline, datasets: &Datasets, sink: &SinkNode, source: &str) -> bool {
+    follows(pipeline, sink, source) && datasets.other_writers(sink).is_empty()
 }
 
 /// Whether `sink` has `order=`, and gets rows of this `source`.
@@ -53,14 +67,15 @@ fn follows(pipeline: &Pipeline, sink: &SinkNode, source: &str) -> bool {
 /// Whether the rows of this run replace the stored rows and tombstones of `sink`, whatever their
 /// ordering values are. Call it after the sources were opened.
 pub(super) fn is_feed_replica(pipeline: &Pipeline, sink: &SinkNode, context: &RunContext) -> bool {
-    followed_feed(pipeline, sink, context).is_some()
-        && context.datasets.other_writers(sink).is_empty()
+    let feed = followed_feed(pipeline, sink, context);
+    feed.is_some_and(|(node, _)| is_replica(pipeline, &context.datasets, sink, &node.name))
 }
 
 /// Whether a row that is older than a tombstone of `sink` may have been inserted again after the feed
 /// had deleted it. Call it after the sources were opened.
 pub(super) fn can_reinsert(pipeline: &Pipeline, sink: &SinkNode, context: &RunContext) -> bool {
-    followed_feed(pipeline, sink, context).is_some_and(|feed| feed.location.shape.deleted.is_some())
+    let feed = followed_feed(pipeline, sink, context);
+    feed.is_some_and(|(_, source)| source.location.shape.deleted.is_some())
 }
 
 /// The [`followed_source`], if it is a change data feed.
@@ -68,10 +83,10 @@ fn followed_feed<'p>(
     pipeline: &'p Pipeline,
     sink: &SinkNode,
     context: &RunContext,
-) -> Option<&'p SourceNode> {
+) -> Option<(&'p PipelineNode, &'p SourceNode)> {
     let (node, source) = followed_source(pipeline, sink)?;
     let start = context.start.as_ref()?;
-    start.read.is_feed(&node.name).then_some(source)
+    start.read.is_feed(&node.name).then_some((node, source))
 }
 
 /// The only incremental source of `sink`, if the key of the sink contains its key.

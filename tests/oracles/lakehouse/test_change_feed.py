@@ -651,6 +651,86 @@ def test_a_feed_does_not_override_the_newer_rows_of_another_scenario(runi, tmp_p
     replica.assert_fails("a deleted row")
 
 
+def test_the_advice_for_a_shared_table_protects_the_other_writers(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Row"], deletes=True)
+    add_writer(replica)
+
+    replica.table().delete("id = 2")
+
+    replica.assert_fails("`--full-refresh` also deletes the rows of the others")
+
+
+@pytest.mark.parametrize("origin", ["table", "file"])
+def test_a_replica_keeps_the_newer_rows_of_another_origin(runi, tmp_path, origin):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"])
+    feature = replica.read("features/f.dsl")
+    if origin == "file":
+        replica.write("in.csv", "id,part,v\n1,1,new\n")
+        from_file = feature.replace('type=delta, path="t"', 'type=csv, path="in.csv"')
+        replica.write("features/f.dsl", from_file)
+        replica.run("run", "copy", "--full-refresh", "--yes")
+
+    older = pyarrow.Table.from_pylist([{"id": 1, "part": 0, "v": "old"}], SCHEMA)
+    write_deltalake(tmp_path / "archive", older, configuration=FEED)
+    replica.write("features/f.dsl", feature.replace('path="t"', 'path="archive"'))
+    replica.assert_fails("E0841")
+    replica.assert_fails("even newer ones")
+
+    replica.run("run", "copy", "--accept-gaps")
+    assert [row["v"] for row in replica.rows("copy") if row["id"] == 1] == ["old"]
+
+
+def test_a_replica_rereads_the_table_that_it_has_followed(runi, tmp_path):
+    replica = ordered_replica(runi, tmp_path, ["Change", "Row"])
+    replica.table().update(new_values={"part": 0}, predicate="id = 2")
+
+    sink = '@sink(type=delta, path="second", name=second, contract=Row, mode=merge)'
+    feature = replica.read("features/f.dsl").rstrip()
+    replica.write("features/f.dsl", f"{feature}\n  {sink}\n")
+
+    replica.assert_catches_up()
+    assert replica.rows("second") == replica.rows("t")
+
+
+@pytest.mark.parametrize(
+    ("ids", "fails"), [(["1", "01"], True), ([1.0, 1.0], False)], ids=["text", "float"]
+)
+def test_a_conversion_never_hides_the_versions_of_a_key(runi, tmp_path, ids, fails):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    key = "@key(id, duplicates=keep_last, order=part)"
+    change = contract("Change", FIELDS, key, "@drift(retyped=warn)")
+    replica.write("contracts/all.contract", change + contract("Row", FIELDS, key))
+
+    def put(id, part):
+        row = pyarrow.table({"id": [id], "part": [part], "v": ["new"]})
+        write_deltalake(tmp_path / "t", row, mode="append", configuration=FEED)
+
+    put(ids[0], part=5)
+    replica.run("run")
+    put(ids[1], part=2)
+
+    if fails:
+        replica.assert_fails("has the key column `id` as string")
+    else:
+        replica.run("run")
+    assert [row["part"] for row in replica.rows("copy")] == [5]
+
+
+@pytest.mark.parametrize("key", ["@key(id)", "@key(id, on_fail=quarantine)"])
+def test_a_replica_keeps_no_row_that_has_become_a_duplicate(runi, tmp_path, key):
+    replica = ordered_replica(runi, tmp_path, ["Row"])
+    contracts = replica.read("contracts/all.contract")
+    replica.write("contracts/all.contract", contracts.replace("@key(id)", key))
+    append(replica, id=3, part=0)
+    replica.assert_catches_up()
+
+    append(replica, id=1, part=5)
+    replica.assert_fails("has a new row with the key of an earlier one")
+
+    replica.table().delete("id = 1 and part = 1")
+    replica.assert_catches_up()
+
+
 def rename_workspace(replica):
     replica.write("Runi.toml", '[workspace]\nname = "renamed"\n')
 

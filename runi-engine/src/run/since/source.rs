@@ -79,6 +79,13 @@ impl SourceCheckpoint {
         })
     }
 
+    /// Whether it provably covers the Delta table of `current`, and no later version of it.
+    pub(in crate::run) fn precedes(&self, current: &Self) -> bool {
+        let version = |checkpoint: &Self| checkpoint.version.map(|read| read.version);
+        let both = self.identity.as_ref().zip(current.identity.as_ref());
+        both.is_some_and(|(then, now)| then.matches(now)) && version(self) <= version(current)
+    }
+
     /// Whether it was made with the `since=` of `source`.
     fn has_cursor_of(&self, source: &SourceNode) -> bool {
         match (&self.cursor, &source.since) {
