@@ -353,7 +353,9 @@ fn only_the_source_orders_the_versions_of_a_merged_step() {
     for (source, step) in [(unordered, dated), (feed, COPIED)] {
         let (_, report) = check_with("", &[source, step, merged, ordering_sink]);
         assert_errors(&report, &["E0437"], source);
-        assert!(shown(&report).contains("declare `order=` only"));
+
+        let mut helps = report.diagnostics.iter().flat_map(|it| &it.help);
+        assert!(helps.any(|help| help.contains("declare `order=` only")));
     }
 
     let merge = "@sink(result, key=id, mode=merge)";
