@@ -47,6 +47,15 @@ pub(crate) fn handle_signals() {
     let _ = signal_hook::flag::register(signal_hook::consts::signal::SIGXFSZ, always);
 }
 
+/// Turns off transparent huge pages for a process that runs indefinitely.
+///
+/// The allocator spreads the threads of successive batches over its whole arena, and each small
+/// allocation then keeps 2 MiB resident. A failure only costs memory.
+pub(crate) fn disable_huge_pages() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 /// The number of threads that a run needs on a machine with few cores.
 const THREADS: usize = 32;
 

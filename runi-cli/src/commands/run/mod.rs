@@ -10,7 +10,7 @@ mod sign;
 use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs, values};
 use crate::error::{CommandError, Exit};
 use crate::executors::{DistributionArgs, Executors};
-use crate::host::check_threads;
+use crate::host::{check_threads, disable_huge_pages};
 use crate::interrupt::interrupt_flag;
 use crate::intervals::{IntervalArgs, suggest_downstream};
 use crate::recovery::{self, RecoveryPolicy};
@@ -247,6 +247,9 @@ pub(super) fn exec(
     options.jobs = jobs(args, global)?;
     configure(&mut options, args, global);
     follow::check_flags(args, global, pipelines)?;
+    if args.follow {
+        disable_huge_pages();
+    }
 
     let request = request(args, global, pipelines, &options);
     if args.is_preview() {

@@ -110,6 +110,24 @@ fn following_prints_each_batch_and_writes_metrics_until_a_signal() {
     );
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn following_uses_no_huge_pages() {
+    let space = space(&["@window(1m, on=at)", COUNT, SINKS]);
+    arrive(&space, "a", &[1, 2, 61]);
+    let mut command = space.command(&["run", "--follow", "--format", "json"]);
+    command.stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().unwrap();
+
+    let mut batches = BufReader::new(child.stdout.take().unwrap()).lines();
+    batches.next().unwrap().unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
 #[test]
 fn a_diff_says_which_changes_stop_a_stream() {
     for (from, to, stops) in [
