@@ -8,6 +8,7 @@
 //! * It skips the right side of an operator only if the left side decides in every row of the
 //!   batch. [`guard`] therefore adds a `case`, which decides per row.
 
+use super::match_all::simplify_keeping_nulls;
 use crate::analysis::properties::ExprProperties;
 use chrono::{DateTime, Utc};
 use datafusion::common::config::ConfigOptions;
@@ -53,13 +54,13 @@ impl GuardedSimplifier {
     /// them is simplified.
     pub(crate) fn simplify(&self, expr: Expr) -> Result<Expr> {
         if !can_fail(&expr, &self.schema) {
-            return self.whole.simplify(expr);
+            return simplify_keeping_nulls(&self.whole, expr);
         }
         let expr = expr
             .map_children(|part| Ok(Transformed::yes(self.simplify_part(part)?)))?
             .data;
         if !can_fail(&expr, &self.schema) {
-            return self.whole.simplify(expr);
+            return simplify_keeping_nulls(&self.whole, expr);
         }
         match &expr {
             // The structure of these expressions determines which parts are evaluated, so it must
@@ -103,7 +104,7 @@ impl GuardedSimplifier {
         })?;
 
         if hidden.is_empty() {
-            return self.whole.simplify(operator.data);
+            return simplify_keeping_nulls(&self.whole, operator.data);
         }
 
         let mut fields: Vec<_> = self
@@ -123,8 +124,8 @@ impl GuardedSimplifier {
         }
 
         let schema = DFSchema::new_with_metadata(fields, self.schema.metadata().clone())?;
-        let simpler =
-            simplifier(Arc::new(schema), &self.options, self.now).simplify(operator.data)?;
+        let with_hidden = simplifier(Arc::new(schema), &self.options, self.now);
+        let simpler = simplify_keeping_nulls(&with_hidden, operator.data)?;
 
         let restored = simpler.transform_up(|expr| {
             let Expr::Column(column) = &expr else {

@@ -7,6 +7,7 @@
 //! join without them would compare all pairs.
 
 use super::guarded::can_fail;
+use super::match_all::ReplaceMatchAll;
 use super::null_safe_joins::ExtractEqualKeys;
 use super::repeated_windows::RepeatedWindows;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -20,8 +21,8 @@ use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
 
-/// DataFusion's rules for logical plans, with [`PushDownSafeFilter`], [`ExtractEqualKeys`] and
-/// [`RepeatedWindows`].
+/// DataFusion's rules for logical plans, with [`PushDownSafeFilter`], [`ExtractEqualKeys`],
+/// [`RepeatedWindows`] and [`ReplaceMatchAll`].
 pub(crate) fn logical_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
     let replacements: [Arc<dyn OptimizerRule + Send + Sync>; 2] = [
@@ -39,6 +40,12 @@ pub(crate) fn logical_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
         .position(|rule| rule.name() == "common_sub_expression_eliminate")
         .unwrap_or(rules.len());
     rules.insert(simplified, Arc::new(RepeatedWindows));
+
+    for index in (0..rules.len()).rev() {
+        if rules[index].name() == "simplify_expressions" {
+            rules.insert(index, Arc::new(ReplaceMatchAll));
+        }
+    }
     rules
 }
 

@@ -9,6 +9,7 @@ mod integer_casts;
 mod integer_widths;
 pub(crate) mod lifted;
 pub(crate) mod literals;
+mod match_all;
 pub(crate) mod memberships;
 mod nested_order;
 pub(crate) mod null_safe_joins;

@@ -19,6 +19,9 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
+/// The maximum number of `case` expressions in a condition that DataFusion may copy.
+const COPIED_CASES_MAX: usize = 3;
+
 /// Applies all workarounds to an expression.
 pub(crate) fn apply_value_workarounds(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     expr.transform_up(|expr| {
@@ -58,6 +61,10 @@ pub(crate) fn apply_value_workarounds(expr: Expr, schema: &DFSchema) -> Result<T
                     changed,
                 ))
             }
+            Expr::Case(mut case) if has_nested_conditions(&case, schema) => {
+                case.expr = Some(Box::new(lit(true)));
+                Ok(Transformed::yes(Expr::Case(case)))
+            }
             Expr::Case(case) => with_lazy_branches(case, schema),
             Expr::Cast(_) | Expr::TryCast(_) => {
                 accept_literal_exponent(expr)?.transform_data(accept_temporal_literal)
@@ -68,6 +75,29 @@ pub(crate) fn apply_value_workarounds(expr: Expr, schema: &DFSchema) -> Result<T
             other => Ok(Transformed::no(other)),
         })
     })
+}
+
+/// Whether `case when a …` must become `case true when a …` because `a` has many cases itself.
+/// DataFusion can simplify the first form to `and` and `or` with several copies of `a`, so the size
+/// would multiply with each level.
+fn has_nested_conditions(case: &Case, schema: &DFSchema) -> bool {
+    let mut conditions = case.when_then_expr.iter().map(|(when, _)| when.as_ref());
+    let is_boolean = |when: &Expr| {
+        matches!(
+            when.get_type(schema),
+            Ok(ArrowType::Boolean | ArrowType::Null)
+        )
+    };
+    let has_many_cases = |when: &Expr| {
+        let mut cases = 0_usize;
+        let found = when.exists(|part| {
+            cases += usize::from(matches!(part, Expr::Case(_)));
+            Ok(cases > COPIED_CASES_MAX)
+        });
+        matches!(found, Ok(true))
+    };
+
+    case.expr.is_none() && conditions.clone().any(has_many_cases) && conditions.all(is_boolean)
 }
 
 /// Changes `case when a then b else false end` to `case true when a …` if `b` can fail. DataFusion
@@ -138,32 +168,20 @@ fn with_one_more_digit(
     ))
 }
 
-/// DataFusion simplifies `x in (1) and x in (2)` to false, and `x ~ '.*'` to `x is not null`,
-/// although both are null if `x` is.
-fn with_null(mut binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    match binary.op {
-        Operator::And | Operator::Or => {
-            if let Some(value) = listed(&binary.left)
-                && listed(&binary.right) == Some(value)
-                && value.nullable(schema)?
-            {
-                let is_null = Box::new(value.clone().is_null());
-                let null = Box::new(lit(ScalarValue::Boolean(None)));
-                return Ok(Transformed::yes(Expr::Case(Case::new(
-                    None,
-                    vec![(is_null, null)],
-                    Some(Box::new(Expr::BinaryExpr(binary))),
-                ))));
-            }
-        }
-        Operator::RegexMatch | Operator::RegexIMatch => {
-            if matches!(&*binary.right, Expr::Literal(pattern, _) if pattern.try_as_str().flatten() == Some(".*"))
-            {
-                *binary.right = lit("(.*)");
-                return Ok(Transformed::yes(Expr::BinaryExpr(binary)));
-            }
-        }
-        _ => {}
+/// DataFusion simplifies `x in (1) and x in (2)` to false, although it is null if `x` is.
+fn with_null(binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    if matches!(binary.op, Operator::And | Operator::Or)
+        && let Some(value) = listed(&binary.left)
+        && listed(&binary.right) == Some(value)
+        && value.nullable(schema)?
+    {
+        let is_null = Box::new(value.clone().is_null());
+        let null = Box::new(lit(ScalarValue::Boolean(None)));
+        return Ok(Transformed::yes(Expr::Case(Case::new(
+            None,
+            vec![(is_null, null)],
+            Some(Box::new(Expr::BinaryExpr(binary))),
+        ))));
     }
 
     Ok(Transformed::no(Expr::BinaryExpr(binary)))

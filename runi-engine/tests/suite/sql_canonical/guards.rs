@@ -49,6 +49,32 @@ fn a_repeated_condition_still_protects_the_division() {
     }
 }
 
+#[test]
+fn deeply_nested_conditions_of_a_case_are_not_copied() {
+    // With two copies of each condition, planning would never end.
+    for (rest, otherwise) in [
+        (" then true end", None),
+        (" then 1 else 0 end = 1", Some(false)),
+    ] {
+        let sql = format!("{}a > 0{}", "case when ".repeat(30), rest.repeat(30));
+
+        for (a, wanted) in [
+            (Some(1), Some(true)),
+            (Some(0), otherwise),
+            (None, otherwise),
+        ] {
+            let row: Row = (
+                (a, None, None),
+                (None, None),
+                None,
+                (None, None),
+                (None, None),
+            );
+            assert_eq!(truth(&sql, &batch(&row)), Some(wanted), "{a:?}{rest}");
+        }
+    }
+}
+
 /// A condition on two integers and two booleans, with the order of evaluation that Runi guarantees.
 #[derive(Debug, Clone)]
 enum Condition {

@@ -18,6 +18,7 @@ use super::memberships::rewrite_memberships;
 use crate::engine::DataFusionEngine;
 use crate::messages::{CORRELATED, USE_JOIN, rejected};
 use crate::planner::{recompute_schemas, rewrite_expressions};
+use crate::rewrite::match_all::simplify_keeping_nulls;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, NullEquality, Result, internal_err};
 use datafusion::functions_aggregate::count::count_all;
@@ -322,7 +323,7 @@ fn simplified(expr: &Expr, schema: &Arc<DFSchema>) -> Expr {
     let context = SimplifyContext::builder()
         .with_schema(Arc::clone(schema))
         .build();
-    let simple = ExprSimplifier::new(context).simplify(expr.clone());
+    let simple = simplify_keeping_nulls(&ExprSimplifier::new(context), expr.clone());
     simple.unwrap_or_else(|_| expr.clone())
 }
 
