@@ -7,6 +7,7 @@
 use super::change::{ChangedItem, ItemChange};
 use super::feature::{PipelineDifference, changes_other_rows, differences, earlier_plan};
 use super::impact::data_path::DataPath;
+use super::outputs::declared_contract;
 use super::scenario_change::{ScenarioChange, find_part};
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::rules::{P004, R011, W010};
@@ -122,7 +123,8 @@ pub(super) fn new_inputs(
 }
 
 /// Whether scenarios write all data that is read under this contract, either with values that fit
-/// the new field, or without it where the contract allows that.
+/// the new field, or without it where the contract allows that. If no scenario reads or writes the
+/// contract, its data comes from elsewhere, and nothing is known about it.
 pub(super) fn has_conforming_data(plans: &[Pipeline], contract: &str, new_field: &str) -> bool {
     let fits = |source: &SourceNode, contract: &Contract| {
         // Nested fields are always optional.
@@ -148,9 +150,17 @@ pub(super) fn has_conforming_data(plans: &[Pipeline], contract: &str, new_field:
         .iter()
         .flat_map(Pipeline::sources)
         .filter_map(|(_, source)| Some((source, &source.contract.as_ref()?.contract)));
-    bindings
+    let mut readers = bindings
         .filter(|(_, known)| known.name == contract)
-        .all(|(source, contract)| fits(source, contract))
+        .peekable();
+    let is_written = plans
+        .iter()
+        .flat_map(|plan| &plan.sinks)
+        .filter_map(declared_contract)
+        .any(|known| known.name == contract);
+
+    (is_written || readers.peek().is_some())
+        && readers.all(|(source, contract)| fits(source, contract))
 }
 
 /// Whether every value of a column fits a field: it has the same type, and no rule can reject it.

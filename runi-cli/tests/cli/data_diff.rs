@@ -185,6 +185,38 @@ fn a_version_that_fails_is_never_reported_as_equal() {
 }
 
 #[test]
+fn datasets_downstream_of_a_scenario_with_errors_are_not_compared() {
+    let feature = "Feature: F\n\nScenario: ids\n  \
+        @source(type=csv, path=\"sales.csv\", contract=Sale) as raw\n  @do select id from raw\n  \
+        @sink(ids, type=csv, path=\"out/ids.csv\")\n";
+    let readers = "Feature: Readers\n\n\
+        Scenario: large\n  @source(type=csv, path=\"out/ids.csv\", contract=Id) as stored\n  \
+        @do select id from stored where id > 1\n  @sink\n\n\
+        Scenario: total\n  @do select count(*) as n from large\n  @sink\n";
+    let space = space(feature);
+    space.write("features/readers.dsl", readers);
+    space.write("contracts/id.contract", "Contract: Id\n  id int64\n");
+    space.runi(&["run"]).exits(0);
+    let space = space.committed();
+    space.replace("features/all.dsl", "id from raw", "idd from raw");
+
+    let data = data_diff(&space);
+
+    let reason = "the upstream dataset `ids` cannot be built, because its scenario has errors";
+    assert_eq!(counts(&data), json!([]), "{data:#}");
+    for (index, name) in [(1, "large"), (2, "total")] {
+        assert_eq!(data["uncompared"][index]["name"], name, "{data:#}");
+        assert_eq!(data["uncompared"][index]["reason"], reason, "{data:#}");
+    }
+    space
+        .runi(&["diff", "--with-data"])
+        .stdout_has(&["large, total: not compared: the upstream dataset `ids`"]);
+    space
+        .runi(&["diff", "--with-data", "--format", "markdown"])
+        .stdout_has(&["could not be compared: the upstream dataset"]);
+}
+
+#[test]
 fn a_run_that_only_the_new_version_fails_is_the_headline() {
     let space = space(FEATURE);
     space.replace("features/all.dsl", "amount * 2", "10 // amount");

@@ -204,7 +204,7 @@ fn the_same_change_of_several_contracts_is_shown_once() {
         );
     }
     let done = space.runi(&["diff"]).exits(3).stdout_has(&[
-        "✓ F001 A.more, B.more, C.more and 1 more: `more` was added: optional `string`",
+        "! F001 A.more, B.more, C.more and 1 more: `more` was added: optional `string`",
         "! X006 A, B, C and 1 more: the version is still 1.0.0, but a minor change needs 1.1.0",
         "help: run `runi contract bump`",
     ]);

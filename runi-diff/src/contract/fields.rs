@@ -3,7 +3,7 @@
 use super::tags::is_sooner;
 use super::{ContractComparison, constraints, governance, policies, types};
 use crate::text::{listed, shortened};
-use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{self, Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Contract, Field, FieldPath, OnFail};
 use runi_model::scalar::Date;
@@ -157,6 +157,27 @@ fn describe(field: &Field) -> String {
     format!("{required} `{}`", field.ty)
 }
 
+/// The verdict for producers when a field is removed, at any depth, and the end of the message that
+/// explains it. They may continue to send the field, unless the contract rejects extra fields.
+pub(super) fn removal_for_producers(new: &Contract) -> (CompatibilityVerdict, &'static str) {
+    if new.drift.extra == OnFail::Fail {
+        let why = "; because of `@drift(extra=fail)`, a source that still sends it stops the run";
+        (Breaking, why)
+    } else {
+        (Compatible, "")
+    }
+}
+
+/// The verdict for consumers when a field is added, at any depth. Those that still validate rows
+/// with the old contract fail if it rejects extra fields.
+pub(super) fn addition_for_consumers(old: &Contract) -> CompatibilityVerdict {
+    if old.drift.extra == OnFail::Fail {
+        Review
+    } else {
+        Compatible
+    }
+}
+
 fn report_removed(cx: &mut ContractComparison<'_>, field: &Field) {
     let rule = if field.is_required() && field.default.is_none() {
         &rules::F004
@@ -164,13 +185,7 @@ fn report_removed(cx: &mut ContractComparison<'_>, field: &Field) {
         &rules::F003
     };
 
-    // Producers may continue to send the field, unless the contract rejects extra columns.
-    let stops = cx.new.contract.drift.extra == OnFail::Fail;
-    let why = if stops {
-        "; because of `@drift(extra=fail)`, a source that still sends it stops the run"
-    } else {
-        ""
-    };
+    let (producer, why) = removal_for_producers(cx.new.contract);
     let consumer = if field.default.is_some() {
         Review
     } else {
@@ -184,7 +199,7 @@ fn report_removed(cx: &mut ContractComparison<'_>, field: &Field) {
     )
     .at(Some(&format!("field/{}", field.name)), None)
     .columns([&field.name])
-    .verdicts(consumer, if stops { Breaking } else { Compatible });
+    .verdicts(consumer, producer);
 }
 
 fn report_added(cx: &mut ContractComparison<'_>, field: &Field) {
@@ -244,10 +259,15 @@ fn report_added(cx: &mut ContractComparison<'_>, field: &Field) {
     let is_harmless = !field.is_required()
         && cx.new.contract.drift.missing != OnFail::Fail
         && old.drift.extra == OnFail::Fail;
-    let change = cx.report(rule, &field.name, message).at(None, Some(&key));
-    if is_harmless {
-        change.verdicts(Compatible, Compatible);
-    }
+    let producer = if is_harmless {
+        Compatible
+    } else {
+        rule.producer
+    };
+
+    cx.report(rule, &field.name, message)
+        .at(None, Some(&key))
+        .verdicts(addition_for_consumers(old), producer);
 }
 
 fn report_renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {

@@ -165,16 +165,12 @@ fn compare_rule(
         new.title, new.sql, old.sql
     );
 
-    // For example, adding a member to a Protobuf `oneof` changes the rule in this way.
+    // For example, adding a member to a Protobuf `oneof` changes the rule in this way. This proves
+    // nothing for consumers, who also get rows with values in the new fields.
     let is_same_for_old_rows =
         relation != SqlEquivalence::Same && conditions.is_same_for_old_rows(old_index, new_index);
-    let broken_rules = if is_same_for_old_rows {
-        vec![&rules::Q001]
-    } else {
-        broken_rules(relation)
-    };
 
-    for rule in broken_rules {
+    for rule in broken_rules(relation) {
         let probe_query = (rule.id != rules::Q002.id).then(|| violations(new));
         let change = cx
             .report(rule, &new.title, message.clone())
@@ -183,12 +179,12 @@ fn compare_rule(
                 Some(&format!("rule/{new_index}/sql")),
             )
             .probe_query(probe_query);
-        if is_same_for_old_rows {
-            change.verdicts(Compatible, Compatible);
+        if rule.id == rules::Q002.id {
+            change.old_policy(old.on_fail);
+        } else if is_same_for_old_rows {
+            change.verdicts(rule.consumer, Compatible);
         } else if rule.id == rules::Q001.id {
             change.policy(new.on_fail);
-        } else if rule.id == rules::Q002.id {
-            change.old_policy(old.on_fail);
         }
     }
 

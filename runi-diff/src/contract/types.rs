@@ -287,15 +287,16 @@ fn numbers(
     }
 }
 
-/// Compares the fields of a struct by name. They are always optional: sources may lack some or have
-/// others, regardless of `@drift`. So a source may already have a new field, with values that do
-/// not fit.
+/// Compares the fields of a struct by name. They are always optional: sources may lack some. Not
+/// every format is checked for extra ones, so a source may already have a new field, with values
+/// that do not fit.
 fn structs(
     cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     old: &[(String, DataType)],
     new: &[(String, DataType)],
 ) {
+    let (producer, why) = fields::removal_for_producers(cx.new.contract);
     for (name, old_type) in old {
         let part = format!("{}.{name}", location.part);
         let nested = location.nested(&part);
@@ -306,12 +307,14 @@ fn structs(
                     cx,
                     &nested,
                     &rules::F003,
-                    format!("`{part}` was removed (`{old_type}`)"),
-                );
+                    format!("`{part}` was removed (`{old_type}`){why}"),
+                )
+                .verdicts(Breaking, producer);
             }
         }
     }
 
+    let consumer = fields::addition_for_consumers(cx.old.contract);
     for (name, ty) in new
         .iter()
         .filter(|(name, _)| !old.iter().any(|(other, _)| other == name))
@@ -322,7 +325,8 @@ fn structs(
             &location.nested(&part),
             &rules::F001,
             format!("`{part}` was added: `{ty}`"),
-        );
+        )
+        .verdicts(consumer, Review);
     }
 
     let names = |fields: &[(String, DataType)]| {

@@ -2,6 +2,7 @@
 
 use crate::change::{ItemChange, ItemKind};
 use crate::inferred::is_about_inferred_contract;
+use runi_model::compatibility::CompatibilityVerdict::Compatible;
 use runi_model::contract::{Contract, OnFail};
 
 // Endings of help texts that recommend `--with-data`.
@@ -18,8 +19,22 @@ pub(crate) fn remove_data_advice(help: &mut String) {
     }
 }
 
-/// Help for a new field, which existing sources may lack.
+/// Help for a new field, which existing consumers may reject and existing sources may lack.
 pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String {
+    let for_consumers = format!(
+        "update the consumers first: with `@drift(extra=fail)`, the old contract rejects `{}`",
+        change.part
+    );
+    let for_producers = new_field_for_producers(change, after);
+
+    match (change.consumer, change.producer) {
+        (Compatible, _) => for_producers,
+        (_, Compatible) => for_consumers,
+        _ => format!("{for_consumers}; {for_producers}"),
+    }
+}
+
+fn new_field_for_producers(change: &ItemChange, after: Option<&Contract>) -> String {
     let field = &change.part;
     let is_nested = field.contains('.');
     match after {

@@ -305,6 +305,9 @@ struct Verdict {
     /// Whether its readers can get other rows.
     differs: bool,
     exposure: Exposure,
+    /// A dataset upstream whose scenario has errors in one version. That version would read the
+    /// stored rows instead, which do not show the change.
+    broken_input: Option<usize>,
 }
 
 impl Verdict {
@@ -312,6 +315,7 @@ impl Verdict {
         is_affected: true,
         differs: true,
         exposure: Exposure::Input,
+        broken_input: None,
     };
 }
 
@@ -398,10 +402,22 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         let mut upstream = Vec::new();
         for (side, writer) in dataset.all_writers() {
             for (_, sink) in &writer.pipeline.upstream_sinks {
-                let read = self.by_path.get(&(side, sink.path.clone())).copied();
-                if let Some(read) = read.filter(|read| *read != index) {
-                    upstream.push(self.verdict(read)?);
-                }
+                // If its writer has errors in this version, only the other one has the dataset.
+                let find = |side: Side| self.by_path.get(&(side, sink.path.clone())).copied();
+                let read = find(side).or_else(|| Side::BOTH.into_iter().find_map(find));
+                let Some(read) = read.filter(|read| *read != index) else {
+                    continue;
+                };
+
+                let input = self.verdict(read)?;
+                let is_broken = self.has_errors(side, &sink.scenario)
+                    || self
+                        .datasets
+                        .get(read)
+                        .is_some_and(|it| self.require_both_versions(it).is_err());
+                let broken_input = input.broken_input.or(is_broken.then_some(read));
+                verdict.broken_input = verdict.broken_input.or(broken_input);
+                upstream.push(input);
             }
         }
 
@@ -422,7 +438,7 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
         verdict.differs = match status {
             Some(status) => {
                 let noisy = self.noisy_columns(dataset);
-                let compared = self.compare(dataset, verdict.exposure, &noisy);
+                let compared = self.compare(dataset, verdict, &noisy);
                 self.noise.insert(index, noisy);
                 self.record(dataset.name(), status, compared)? || has_other_columns(dataset)
             }
@@ -488,10 +504,18 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
     fn compare(
         &mut self,
         dataset: &Dataset<'v>,
-        exposure: Exposure,
+        verdict: Verdict,
         noisy: &NoisyColumns,
     ) -> Result<(TableDiff, Vec<String>), Obstacle> {
         self.require_both_versions(dataset)?;
+        if let Some(input) = verdict.broken_input.and_then(|it| self.datasets.get(it)) {
+            return Err(Obstacle::Failed(format!(
+                "the upstream dataset `{}` cannot be built, because its scenario has errors",
+                input.name()
+            )));
+        }
+
+        let exposure = verdict.exposure;
         if let Some(reason) = exposure.refusal() {
             return Err(Obstacle::Failed(reason.to_owned()));
         }
@@ -606,20 +630,24 @@ impl<'a, 'v> VersionComparison<'a, 'v> {
     /// A scenario with errors has no pipeline, so its datasets would seem to be added or removed.
     fn require_both_versions(&self, dataset: &Dataset<'v>) -> Result<(), Obstacle> {
         for side in Side::BOTH {
-            let version = self.version(side);
             for (_, writer) in dataset.all_writers() {
                 let slug = &writer.pipeline.slug;
-                let mut scenarios = version.workspace.scenarios();
-
-                if scenarios.any(|(_, facts)| facts.slug == *slug)
-                    && !version.pipelines.iter().any(|other| other.slug == *slug)
-                {
+                if self.has_errors(side, slug) {
                     let reason = format!("the {} version of `{slug}` has errors", side.name());
                     return Err(Obstacle::Failed(reason));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Whether a version declares the scenario, but has no pipeline for it.
+    fn has_errors(&self, side: Side, slug: &str) -> bool {
+        let version = self.version(side);
+        let mut scenarios = version.workspace.scenarios();
+
+        !version.pipelines.iter().any(|other| other.slug == slug)
+            && scenarios.any(|(_, facts)| facts.slug == slug)
     }
 }
 

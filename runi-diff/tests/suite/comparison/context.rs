@@ -318,6 +318,9 @@ fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
         .collect()
     };
     assert_eq!(decisions(reads), [FindingDecision::Warned]);
+    // No scenario uses the contract, so its producers are unknown.
+    let unrelated = reads.replace("contract=TradeBrief", "contract=Trade");
+    assert_eq!(decisions(&unrelated), [FindingDecision::Warned]);
     let writes = reads
         .replace("contract=TradeBrief", "contract=Trade")
         .replace("out/a.csv\")", "out/a.csv\", contract=TradeBrief)");

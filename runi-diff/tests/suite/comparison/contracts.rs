@@ -649,3 +649,56 @@ fn rules_of_a_new_nested_field_break_only_rows_that_have_its_parent() {
         ["F001", "N001"]
     );
 }
+
+/// The rule of each change, with its verdicts for consumers and producers.
+fn verdicts(old: &str, new: &str) -> Vec<String> {
+    compare(&contract(old), &contract(new), &engine)
+        .iter()
+        .map(|change| format!("{} {}/{}", change.rule.id, change.consumer, change.producer))
+        .collect()
+}
+
+#[test]
+fn rejecting_extra_fields_affects_additions_and_removals_at_any_depth() {
+    let (narrow, wide) = ("v struct<a: int64>", "v struct<a: int64, b: int64>");
+    for (drift, old, new, wanted) in [
+        ("extra=warn", wide, narrow, "F003 breaking/compatible"),
+        ("extra=fail", wide, narrow, "F003 breaking/breaking"),
+        ("extra=warn", narrow, wide, "F001 compatible/review"),
+        ("extra=fail", narrow, wide, "F001 review/review"),
+        ("extra=fail", "", "c int64", "F001 review/review"),
+        (
+            "extra=fail, missing=warn",
+            "",
+            "c int64",
+            "F001 review/compatible",
+        ),
+        (
+            "extra=fail",
+            "",
+            "c int64 @required",
+            "F002 review/breaking",
+        ),
+    ] {
+        let [old, new] = [old, new].map(|field| format!("  {field}\n  @drift({drift})"));
+
+        assert_eq!(verdicts(&old, &new), [wanted], "{old}\n{new}");
+    }
+}
+
+#[test]
+fn a_rule_that_reads_a_new_field_is_safe_for_consumers_only_if_it_is_stricter() {
+    for (condition, wanted) in [
+        ("a >= coalesce(credit, 0)", "Q005 review/compatible"),
+        (
+            "a >= 0 and a >= coalesce(credit, 0)",
+            "Q001 compatible/compatible",
+        ),
+    ] {
+        let new = format!("  credit  int64\n  @rule \"r\": {condition}");
+
+        let found = verdicts("  @rule \"r\": a >= 0", &new);
+
+        assert_eq!(found, ["F001 compatible/review", wanted], "{condition}");
+    }
+}

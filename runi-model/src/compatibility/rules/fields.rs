@@ -10,23 +10,28 @@ family! {
     /// Parts of a struct are always optional:
     /// a new part falls under this rule too, and is null where a file lacks it. If a source already
     /// has the column, its values were ignored so far. Now they are read, and those that do not fit
-    /// break their rows.
+    /// break their rows. If no scenario reads or writes the contract, Runi cannot see its
+    /// producers, so it asks for a review.
     F001 "optional-field-added": Compatible, Review,
         "an optional field was added",
-        when "scenarios write all data that is read under the contract, and it fits, or the old \
-             contract rejected additional columns":
+        when "scenarios write all data that is read under the contract, and it fits":
             Compatible, Compatible,
+        when "the old contract said `@drift(extra=fail)`": Review, Review,
+        when "the old contract said `@drift(extra=fail)`, and existing data fits the new one":
+            Review, Compatible,
         other_tools: "Avro and Confluent agree when the field has a default; without one, old \
              data cannot be read. Iceberg, Delta and buf agree. datacontract-cli calls it \
              breaking for producers, since its tests demand every declared column.";
 
     /// Existing rows have no value in this field, and producers that follow the old contract never
-    /// send one. All of these rows break the new contract. Consumers are not affected. Add the
-    /// field as optional, let every producer fill it, then make it required (`N001`).
+    /// send one. All of these rows break the new contract. Consumers are not affected, unless they
+    /// reject extra fields. Add the field as optional, let every producer fill it, then make it
+    /// required (`N001`).
     /// `runi diff --with-data` shows whether that is safe. A default does not help: it is never
     /// written into rows, and only tells consumers what to assume.
     F002 "required-field-added": Compatible, Breaking,
         "a required field was added",
+        when "the old contract said `@drift(extra=fail)`": Review, Breaking,
         other_tools: "Avro and Confluent BACKWARD reject it; Iceberg rejects it; buf: \
              MESSAGE_SAME_REQUIRED_FIELDS (proto2); datacontract-cli: breaking for producers.";
 

@@ -43,6 +43,8 @@ family! {
     /// comparison, `a <= b` for `not (a > b)`, `between` for two comparisons. The order does matter
     /// if a part can fail, as in `b <> 0 and a / b > 1`.
     Q005 "rule-changed": Review, Review, "a `@rule` has another condition",
+        when "it has the same result as before where all new optional fields are null":
+            Review, Compatible,
         other_tools: "datacontract-cli: UNDETERMINED for other SQL.";
 
     /// Sources whose columns did not quite match the contract were read with a warning; now the run
