@@ -465,6 +465,70 @@ fn rules_that_the_source_dropped_are_dropped() {
 }
 
 #[test]
+fn rules_that_a_referenced_schema_dropped_are_dropped() {
+    // The name of the file does not reveal its format.
+    let order = r#"{"title": "Order", "type": "object", "properties": {"id": {"$ref": "../shared/id.json"}}}"#;
+    let space = workspace(&[
+        ("schemas/order.json", order),
+        ("shared/id.json", r#"{"type": "string", "maxLength": 5}"#),
+    ]);
+    let generate =
+        |space: &Space, flag| space.runi(&["contract", "gen", "schemas/order.json", flag]);
+    generate(&space, "--force").exits(0);
+    let space = space.committed();
+
+    space.write("shared/id.json", r#"{"type": "string"}"#);
+
+    generate(&space, "--check").exits(3);
+    generate(&space, "--force").exits(0);
+    assert!(!space.text("contracts/order.contract").contains("@length"));
+}
+
+#[test]
+fn rules_that_a_source_with_imports_dropped_are_dropped() {
+    let order = |fields: &str| {
+        format!("syntax = \"proto3\"; import \"money.proto\"; message Order {{ {fields} }}")
+    };
+    let space = workspace(&[
+        (
+            "order.proto",
+            &order("oneof o { int32 a = 1; int32 b = 2; }"),
+        ),
+        (
+            "money.proto",
+            "syntax = \"proto3\"; message Money { int32 cents = 1; }",
+        ),
+    ]);
+    space.runi(&["contract", "gen", "order.proto"]).exits(0);
+    let space = space.committed();
+
+    space.write(
+        "order.proto",
+        order("optional int32 a = 1; optional int32 b = 2;"),
+    );
+    space
+        .runi(&["contract", "gen", "order.proto", "--force"])
+        .exits(0);
+
+    assert!(!space.text("contracts/order.contract").contains("@rule"));
+}
+
+#[test]
+fn an_unreadable_earlier_source_is_a_warning() {
+    let schema = r#"{"title": "Order", "type": "object", "properties": {"id": {"type": "string", "maxLength": 5}}}"#;
+    let space = workspace(&[("order.json", schema)]);
+    space.runi(&["contract", "gen", "order.json"]).exits(0);
+    space.write("order.json", "{");
+    let space = space.committed();
+
+    space.write("order.json", schema.replace(", \"maxLength\": 5", ""));
+
+    space
+        .runi(&["contract", "gen", "order.json", "--check"])
+        .stderr_has(&["`Order` may keep attributes that were removed from `order.json`"]);
+}
+
+#[test]
 fn generated_contracts_pass_the_check_if_types_span_tables_or_files() {
     let space = Space::rows("id,name\n");
     space.write(

@@ -1,6 +1,7 @@
 //! `runi contract gen`: generates contracts from source code, schemas, data files and sinks.
 
 mod history;
+mod source_files;
 
 use super::parse_format;
 use crate::cli::values::ArgValueError;
@@ -14,6 +15,7 @@ use crate::render::text::{number, plural};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
+use history::ContractHistory;
 use runi_connectors::file_connectors;
 use runi_interop::discovery::{DiscoveredContracts, DiscoveryError, import_connection};
 use runi_interop::generate::{
@@ -100,6 +102,9 @@ pub(crate) struct ContractGenArgs {
 /// The name of a source, and its contracts.
 type ImportedSource = (String, ImportedContracts);
 
+/// The formats of the sources that can have a history in git, by their names.
+type SchemaFormats = BTreeMap<String, ImportFormat>;
+
 pub(super) fn exec(
     args: &ContractGenArgs,
     global: &GlobalArgs,
@@ -121,10 +126,11 @@ pub(super) fn exec(
     };
     let options = import_options(args, &known, sensitive);
 
+    let mut formats = SchemaFormats::new();
     let sources = match (&args.connection, &args.sink) {
         (Some(connection), _) => Some(import_datasets(connection, args, &options, global, shell)?),
         (None, Some(sink)) => Some(vec![import_sink(sink, global)?]),
-        (None, None) => import_all(args, &options, global, shell)?,
+        (None, None) => import_all(args, &options, &mut formats, global, shell)?,
     };
     let Some(mut sources) = sources else {
         return Ok(Exit::Problems);
@@ -156,7 +162,7 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    let plan = plan(&sources, workspace.as_ref(), args, global)?;
+    let plan = plan(&sources, &formats, workspace.as_ref(), args, global, shell)?;
     let outcomes = plan.outcomes;
     let conflicts: Vec<&str> = outcomes
         .iter()
@@ -367,13 +373,14 @@ fn import_datasets(
 fn import_all(
     args: &ContractGenArgs,
     options: &ImportOptions,
+    formats: &mut SchemaFormats,
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Option<Vec<ImportedSource>>, CommandError> {
     let (mut sources, mut failed) = (Vec::new(), 0);
     for source in &args.sources {
         let name = source.to_string_lossy().replace('\\', "/");
-        match import_source(source, &name, options, args, global, shell) {
+        match import_source(source, &name, options, formats, args, global, shell) {
             Ok(Some(imported)) => sources.push((name, imported)),
             Ok(None) => failed += 1,
             Err(mut error) if error.exit == Exit::Problems => {
@@ -406,6 +413,7 @@ fn import_source(
     source: &Path,
     name: &str,
     options: &ImportOptions,
+    formats: &mut SchemaFormats,
     args: &ContractGenArgs,
     global: &GlobalArgs,
     shell: &Shell,
@@ -464,6 +472,9 @@ fn import_source(
     // With several sources, a flag may be meant for one of the others.
     if args.sources.len() == 1 {
         check_format_flags(args, format)?;
+    }
+    if !is_stdin && !format.is_sample() {
+        formats.insert(name.to_owned(), format);
     }
 
     let input = ImportInput {
@@ -598,17 +609,29 @@ fn reject_duplicates(sources: &[ImportedSource]) -> Result<(), CommandError> {
 /// Plans the changes to the contract files, with the history of each contract from git.
 fn plan(
     sources: &[ImportedSource],
+    formats: &SchemaFormats,
     workspace: Option<&Workspace>,
     args: &ContractGenArgs,
     global: &GlobalArgs,
+    shell: &Shell,
 ) -> Result<GenerationPlan, CommandError> {
     let target = GenerationTarget {
         directory: global.directory(),
         workspace,
         out: args.out.as_deref().filter(|out| *out != Path::new("-")),
     };
-    GenerationPlan::new(sources, target, |contract, source, file| {
-        history::versions(contract, source, file, target.root(), args, global).unwrap_or_default()
+    GenerationPlan::new(sources, target, |name, source, file| {
+        let Some(&format) = formats.get(source) else {
+            return Vec::new();
+        };
+        let history = ContractHistory {
+            name,
+            file,
+            source,
+            format,
+            args,
+        };
+        history.versions(target.root(), global, shell)
     })
     .map_err(plan_error)
 }
