@@ -85,6 +85,22 @@ fn messages_are_mapped_or_quarantined() {
 }
 
 #[test]
+fn a_name_is_split_at_any_whitespace() {
+    let space = finance();
+    let contact = json!({
+        "type": "fdc3.contact",
+        "id": {"email": "ann@example.com"},
+        "name": "\tAnn\tLee\n",
+    });
+    space.write("data/fdc3/contacts.jsonl", format!("{contact}\n"));
+
+    space.runi(&["run", "contacts-to-cdm"]).exits(0);
+
+    let person = find(&space, "out/cdm/persons.jsonl", "/firstName", "Ann");
+    assert_eq!(person["surname"], "Lee");
+}
+
+#[test]
 fn messages_survive_a_round_trip_through_cdm() {
     let space = finance();
     space.runi(&["run"]).exits(0);

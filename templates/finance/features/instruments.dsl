@@ -8,9 +8,11 @@ Scenario: Instruments to CDM
 
   When the instrument type is looked up by ISIN
   @step(name=LookUp)
-    @then "is in the security master": instrument_type is not null
+    @then "is in the security master":      instrument_type is not null
+    @then "has a MIC if it names a market": mic is not null or market_name is null
     @do   select i.id, i.name, m.instrument_type,
-                 coalesce(i.market.MIC, m.primary_mic) as mic, i.market.name as market_name
+                 coalesce(i.market.MIC, case when i.market.name is null then m.primary_mic end) as mic,
+                 i.market.name as market_name
           from instruments i left join master m on i.id.ISIN = m.isin
 
   And each identifier becomes an AssetIdentifier
@@ -57,6 +59,22 @@ Scenario: Instruments to CDM
       | titles                    |
       | has an identifier         |
       | is in the security master |
+
+  Examples: a named market does not get the MIC of the default market
+    Given instruments
+      | type            | id                       | market                            |
+      | fdc3.instrument | {"ISIN": "ZZ0000000016"} | {"name": "London Stock Exchange"} |
+      | fdc3.instrument | {"ISIN": "ZZ0000000016"} | {"name": "LSE", "MIC": "XLON"}    |
+    Given master
+      | isin         | instrument_type | primary_mic |
+      | ZZ0000000016 | Fund            | XDMO        |
+    become
+    Then cdm_securities
+      | exchange                                                                                                     |
+      | {"name": {"value": "LSE"}, "entityIdentifier": [{"identifier": {"value": "XLON"}, "identifierType": "MIC"}]} |
+    Then invalid
+      | titles                         |
+      | has a MIC if it names a market |
 
 Scenario: Securities to FDC3
   Given CDM securities

@@ -54,8 +54,9 @@ Scenario: Contacts to CDM
   And the name is split at its first space
   @step(name=ToPerson)
     @then "is complete": firstName is not null and surname is not null and contactInformation is not null
-    @do   firstName = regexp_replace(trim(name), '\s.*', ''),
-          surname = regexp_replace(trim(name), '^\S+\s+', ''),
+    @do   name = trim(regexp_replace(name, '\s+', ' ', 'g'))
+    @do   firstName = split_part(name, ' ', 1),
+          surname = regexp_replace(name, '^\S+ ', ''),
           contactInformation = {email: [id.email]}
     @do   keep firstName, surname, contactInformation
 
@@ -75,6 +76,15 @@ Scenario: Contacts to CDM
     Then invalid
       | titles                         |
       | has a first name and a surname |
+
+  Examples: extra whitespace is not part of a name
+    Given contacts
+      | type         | id                           | name              |
+      | fdc3.contact | {"email": "ann@example.com"} | " Ann  van  Lee " |
+    become
+    Then cdm_persons
+      | firstName | surname |
+      | Ann       | van Lee |
 
 Scenario: Persons to FDC3
   Given CDM natural persons

@@ -10,15 +10,21 @@ Scenario: Trades to CDM
   When the economics are looked up by UTI
   @step(name=LookUp)
     @then "has an execution": trade_date is not null
-    @do   select t.id['UTI'] as uti, t.product.instrument.id.ISIN as context_isin, e.isin, e.trade_date,
+    @do   select t.id['UTI'] as uti, t.product.id['ISIN'] as product_isin,
+                 t.product.instrument.id.ISIN as instrument_isin, e.isin, e.trade_date,
                  e.buyer_lei, e.seller_lei, e.quantity, e.price, e.currency, m.instrument_type
           from trades t
           left join executions e on t.id['UTI'] = e.uti
           left join master m on e.isin = m.isin
 
   @step(name=Reconcile)
-    @then "matches the executed instrument": coalesce(context_isin = isin, true)
+    @then "matches the executed instrument": coalesce(product_isin = isin, true) and coalesce(instrument_isin = isin, true)
     @then "is in shares or fund units":      coalesce(instrument_type in ('Equity', 'Fund'), false)
+
+  And repeated messages for a trade are quarantined
+  @step(name=Deduplicate)
+    @do   drop product_isin, instrument_isin
+    @contract(ReconciledTrade)
 
   And the trade is built with the buyer as Party1, and the seller delivering the security
   @step(name=ToTrade)
@@ -96,6 +102,27 @@ Scenario: Trades to CDM
       | tradeLot[].priceQuantity[].price[].value.value is more than 0 |
       | is in shares or fund units                                    |
       | matches the executed instrument                               |
+
+  Examples: a UTI becomes one trade, from its first message that matches the execution
+    Given trades
+      | id                               | product                                                  |
+      | {"UTI": "DEMO00NORTHBANK00134A"} | {"type": "fdc3.product", "id": {"ISIN": "ZZ0000000024"}} |
+      | {"UTI": "DEMO00NORTHBANK00134A"} | {"type": "fdc3.product", "id": {"ISIN": "ZZ0000000016"}} |
+      | {"UTI": "DEMO00NORTHBANK00134A"} | {"type": "fdc3.product", "id": {"ISIN": "ZZ0000000016"}} |
+    Given executions
+      | uti                   | isin         | trade_date | price |
+      | DEMO00NORTHBANK00134A | ZZ0000000016 | 2026-03-02 | 10    |
+    Given master
+      | isin         | instrument_type |
+      | ZZ0000000016 | Equity          |
+    become
+    Then cdm_trades
+      | tradeDate               |
+      | {"value": "2026-03-02"} |
+    Then invalid
+      | titles                          |
+      | matches the executed instrument |
+      | the key (uti) is unique         |
 
 Scenario: Trades to FDC3
   Given CDM trades
