@@ -13,6 +13,7 @@ use runi_io::source::DataFile;
 use runi_model::content::{ContentHashes, ContentManifest, ManifestFile};
 use runi_model::ir::Compression;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 /// Reads the file, Delta table or directory at a path or URL in full. `table_version` selects
@@ -89,16 +90,19 @@ fn directory_manifest(files: BTreeMap<String, ContentHashes>) -> ContentManifest
     }
 }
 
-/// Hashes the data files of a directory, by their relative paths.
+/// Hashes the data files of a directory, by their relative paths. Fails if a listed file cannot be
+/// found, because a reader may find it all the same.
 fn hash_directory(
     stores: &ObjectStores,
     directory: &Path,
 ) -> Result<BTreeMap<String, ContentHashes>, StorageError> {
     list_confined_directory(stores, directory)?
         .into_par_iter()
-        .filter_map(|file| {
-            let hashes = hash_file(stores, &child(directory, &file.name)).transpose()?;
-            Some(hashes.map(|hashes| (file.name, hashes)))
+        .map(|file| -> Result<(String, ContentHashes), StorageError> {
+            let path = child(directory, &file.name);
+            let missing = || StorageError::io("read", &path)(io::ErrorKind::NotFound.into());
+            let hashes = hash_file(stores, &path)?.ok_or_else(missing)?;
+            Ok((file.name, hashes))
         })
         .collect()
 }

@@ -39,6 +39,31 @@ pub struct TableManifest {
     pub metadata: BTreeMap<String, String>,
     /// Sorted. A log can list a path more than once.
     pub files: Vec<ManifestFile>,
+    /// The SHA-256 hashes, by path, of the other files that an incremental reader may open, such as
+    /// earlier log entries. They can expire without changing the version. `None` in signatures that
+    /// predate this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<BTreeMap<String, String>>,
+}
+
+impl TableManifest {
+    /// The files of the history that were added or modified since `expected`, as one clause for
+    /// each. A missing file is no difference, because it fails a reader instead of misleading it.
+    #[must_use]
+    pub fn history_differences(&self, expected: &Self) -> Vec<String> {
+        let (Some(found), Some(expected)) = (&self.history, &expected.history) else {
+            return Vec::new();
+        };
+
+        found
+            .iter()
+            .filter_map(|(path, sha256)| match expected.get(path) {
+                None => Some(format!("`{path}` was added")),
+                Some(original) if original != sha256 => Some(format!("`{path}` was modified")),
+                Some(_) => None,
+            })
+            .collect()
+    }
 }
 
 /// A file of a directory or a table.
@@ -99,6 +124,7 @@ impl ContentManifest {
                 changed_keys(&found.metadata, &expected.metadata)
                     .map(|key| format!("the log has changed the table's `{key}`"))
                     .chain(file_differences(&found.files, &expected.files))
+                    .chain(found.history_differences(expected))
                     .collect()
             }
             _ => vec![format!(
@@ -163,6 +189,7 @@ mod tests {
                 sha256: Some("0f".to_owned()),
                 metadata: BTreeMap::new(),
             }],
+            history: None,
         });
 
         assert_eq!(

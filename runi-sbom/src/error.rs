@@ -162,6 +162,12 @@ pub enum VerifyError {
     /// The content is signed, but as the output at another path.
     #[error("this is the signed content of `{0}`")]
     MovedOutput(String),
+    /// The output is rejected for this `reason`, but its signature may be in the `skipped` bundle.
+    #[error("{reason}; a signature was skipped: {skipped}")]
+    SkippedBundle {
+        reason: Box<Self>,
+        skipped: Box<ArtifactError>,
+    },
 }
 
 /// Lists the first differences, and counts the others.

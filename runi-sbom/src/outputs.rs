@@ -3,7 +3,8 @@
 //!
 //! The subject of a file has the hashes of its bytes, so that other tools can verify it. That of a
 //! directory or a table has the SHA-256 hash of its [`ContentManifest`]. The predicate repeats the
-//! manifests, but they only serve to explain a mismatch.
+//! manifests, to explain a mismatch. Only the predicate has the history of a table, because that
+//! shrinks as it expires.
 
 use crate::bundle::{ArtifactSigner, SignatureBundle};
 use crate::error::{ArtifactError, VerifyError};
@@ -44,8 +45,27 @@ impl OutputContent {
             ]));
         }
 
-        let sha256 = Digest::of(&json(&self.manifest)?).hex().to_owned();
+        let mut manifest = self.manifest.clone();
+        if let ContentManifest::Table(table) = &mut manifest {
+            table.history = None;
+        }
+
+        let sha256 = Digest::of(&json(&manifest)?).hex().to_owned();
         Ok(BTreeMap::from([("sha256".to_owned(), sha256)]))
+    }
+
+    /// Whether the remaining history of a table is part of the one that was `signed` under `name`.
+    /// Files and directories have no history.
+    fn has_signed_history(&self, signed: &[Self], name: &str) -> bool {
+        let Some(found) = self.manifest.table() else {
+            return true;
+        };
+
+        signed
+            .iter()
+            .filter(|output| output.name == name)
+            .filter_map(|output| output.manifest.table())
+            .any(|table| found.history_differences(table).is_empty())
     }
 }
 
@@ -132,7 +152,7 @@ pub struct SignedOutput {
 /// inner result is the verdict.
 ///
 /// # Errors
-/// When a bundle cannot be read.
+/// When the given `bundle` cannot be read.
 pub fn verify_output(
     output: &OutputContent,
     bundle: Option<&Path>,
@@ -150,10 +170,19 @@ pub fn verify_output(
         is_given && signed.kind() == found.kind() && !signed.files().is_empty()
     };
 
-    let (mut moved, mut untrusted) = (None, None);
+    let (mut moved, mut untrusted, mut skipped) = (None, None, None);
     let mut closest: Option<ContentManifest> = None;
     for path in bundles {
-        let (key, mut statement) = match trusted(&read_bundle(&path)?, trust) {
+        // Any one signature is enough, and none revokes another, so skipping one accepts no more.
+        let candidate = match read_bundle(&path) {
+            Ok(candidate) => candidate,
+            Err(error) if is_given => return Err(error),
+            Err(error) => {
+                skipped.get_or_insert(error);
+                continue;
+            }
+        };
+        let (key, mut statement) = match trusted(&candidate, trust) {
             Ok((_, statement)) if statement.predicate_type != PREDICATE => continue,
             Ok(signed) => signed,
             Err(reason) => {
@@ -166,6 +195,9 @@ pub fn verify_output(
         for name in statement.subjects_with(&digests) {
             if !is_given && !is_at(&output.name, root, &name) {
                 moved = Some(VerifyError::MovedOutput(name));
+                continue;
+            }
+            if !output.has_signed_history(&signed_outputs, &name) {
                 continue;
             }
 
@@ -191,9 +223,14 @@ pub fn verify_output(
 
     let changed = closest.map(|signed| mismatch(found, &signed));
     let reason = moved.or(changed).or(untrusted);
-    Ok(Err(
-        reason.unwrap_or(VerifyError::UnsignedOutput(found.kind()))
-    ))
+    let reason = reason.unwrap_or(VerifyError::UnsignedOutput(found.kind()));
+    Ok(Err(match skipped {
+        Some(error) => VerifyError::SkippedBundle {
+            reason: Box::new(reason),
+            skipped: Box::new(error),
+        },
+        None => reason,
+    }))
 }
 
 /// Whether a run in `root` has signed an output at `location` with a trusted key, whatever is stored
@@ -232,7 +269,10 @@ fn read_bundle(path: &Path) -> Result<SignatureBundle, ArtifactError> {
 
     let bytes = runi_state::read_file(parent.unwrap_or(Path::new(".")), &name, MAX_BYTES)
         .map_err(ArtifactError::io("read", path))?;
-    SignatureBundle::from_json(bytes)
+    SignatureBundle::from_json(bytes).map_err(|error| match error {
+        ArtifactError::Damaged { reason, .. } => ArtifactError::damaged(path.display(), reason),
+        other => other,
+    })
 }
 
 /// Removes the manifests from a predicate.

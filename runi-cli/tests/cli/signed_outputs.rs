@@ -230,6 +230,57 @@ fn a_signature_does_not_depend_on_checkpoints() {
 }
 
 #[test]
+fn earlier_log_entries_are_signed_but_may_expire() {
+    let shop = Shop::new(APPEND);
+    for id in 0..9 {
+        shop.write_input("in.csv", &format!("{id},eu,1\n"));
+        shop.runi(&["run"]).exits(0);
+    }
+    shop.sign("9,eu,1\n");
+
+    // The checkpoint hides this from all but incremental readers.
+    let hide_rows = replace(r#""dataChange":true"#, r#""dataChange":false"#);
+    shop.rejects(&log_entry(1), hide_rows, "1.json` was modified");
+
+    let expired = shop.space.bytes(&log_entry(0));
+    delete(&shop.space, &log_entry(0));
+    shop.verify(&[]).exits(0);
+
+    shop.sign("10,eu,1\n");
+    shop.space.write(&log_entry(0), expired);
+    shop.verify(&[]).exits(1).stderr_has(&["0.json` was added"]);
+}
+
+#[test]
+fn compacted_files_are_signed_but_may_be_vacuumed() {
+    let shop = Shop::new(APPEND);
+    shop.sign(ROWS);
+    let compacted = shop.file("out/sales", ".parquet");
+    shop.sign("5,eu,50\n");
+    shop.runi(&["table", "compact", "out/sales", "--yes"])
+        .exits(0);
+    shop.sign("6,eu,60\n");
+
+    shop.rejects(&compacted, flip_bit, ".parquet` was modified");
+    delete(&shop.space, &compacted);
+    shop.verify(&[]).exits(0);
+}
+
+#[test]
+fn a_damaged_bundle_is_skipped_and_named() {
+    const DAMAGED: &str = ".runi/runs/zz.sigstore.json";
+    const MESSAGE: &str = "zz.sigstore.json` is damaged";
+
+    let shop = Shop::new(APPEND);
+    shop.sign(ROWS);
+    shop.space.write(DAMAGED, "{");
+
+    shop.verify(&[]).exits(0);
+    shop.rejects(&shop.file("out/sales", ".parquet"), flip_bit, MESSAGE);
+    shop.verify(&["--bundle", DAMAGED]).stderr_has(&[MESSAGE]);
+}
+
+#[test]
 fn a_copy_of_a_table_is_verified_with_its_bundle() {
     let shop = Shop::new(APPEND);
     shop.sign(ROWS);

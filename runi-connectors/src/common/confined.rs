@@ -16,6 +16,8 @@ pub(crate) enum ConfinementError {
     Link(PathBuf),
     #[error("`{}` is not a regular file", .0.display())]
     Irregular(PathBuf),
+    #[error("the name of `{}` is not valid UTF-8", .0.display())]
+    NotUtf8(PathBuf),
     #[error("cannot read `{}`", path.display())]
     Io { path: PathBuf, source: io::Error },
 }

@@ -1,23 +1,24 @@
 //! Describes one version of a table for a signature.
 //!
 //! The manifest has the state that a reader reconstructs from the log, so it stays the same when
-//! checkpoints are written or earlier entries expire. Only the entry of the version itself is
-//! covered byte for byte.
+//! checkpoints are written or earlier entries expire. Incremental readers replay those entries
+//! instead, so the manifest also has a history: the entries that still exist, and their files.
 
 use super::cache::TableSnapshot;
 use super::commit::{AFTER_RUN, RUN_ID};
 use super::deletion_vector::stored_path;
 use super::log::{actions, entry_name, io_error, load, message, wrapped};
-use super::protocol::reader_features;
+use super::protocol::{has_change_feed, reader_features};
+use super::read::parse_entry;
 use super::references::path_in_table;
 use super::{ACCESS, time_travel};
 use crate::common::confined::{ConfinementError, confined_file};
 use crate::common::state_file::child;
 use crate::content::hash_file;
 use crate::object::ObjectStores;
-use deltalake_core::kernel::LogicalFileView;
+use deltalake_core::kernel::{Action, LogicalFileView};
 use deltalake_core::table::state::DeltaTableState;
-use deltalake_core::{DeltaResult, DeltaTableError};
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use rayon::prelude::*;
 use runi_io::StorageError;
 use runi_io::connector::{RunOutput, hash_content};
@@ -42,23 +43,42 @@ pub(crate) fn describe(
     }
 
     let listed = block_on(ACCESS, read_log(stores, path, version))?;
-    let Some(mut table) = listed.map_err(|error| log_error(path, &error))? else {
+    let Some((mut table, earlier_files)) = listed.map_err(|error| log_error(path, &error))? else {
         return Ok(None);
     };
 
     let hash = |file: &mut ManifestFile| -> Result<(), StorageError> {
-        if remote_address(path).is_none() {
-            confined_file(path, &file.path).map_err(ConfinementError::into_invalid_content)?;
-        }
-
-        let hashes = hash_file(stores, &child(path, &file.path))?;
-        file.sha256 = hashes.map(|hashes| hashes.sha256);
+        file.sha256 = hash_table_file(stores, path, &file.path)?;
         Ok(())
     };
     table.files.par_iter_mut().try_for_each(hash)?;
-
     table.files.sort_unstable();
+
+    // A vacuum may have deleted some of these files.
+    let remaining = earlier_files
+        .into_par_iter()
+        .filter_map(|name| {
+            let sha256 = hash_table_file(stores, path, &name).transpose()?;
+            Some(sha256.map(|sha256| (name, sha256)))
+        })
+        .collect::<Result<Vec<_>, StorageError>>()?;
+    table.history.get_or_insert_default().extend(remaining);
+
     Ok(Some(table))
+}
+
+/// The SHA-256 hash of a file of a table. `None` if it does not exist.
+fn hash_table_file(
+    stores: &ObjectStores,
+    table: &Path,
+    name: &str,
+) -> Result<Option<String>, StorageError> {
+    if remote_address(table).is_none() {
+        confined_file(table, name).map_err(ConfinementError::into_invalid_content)?;
+    }
+
+    let hashes = hash_file(stores, &child(table, name))?;
+    Ok(hashes.map(|hashes| hashes.sha256))
 }
 
 /// The last version that a run has committed, which may be its compaction.
@@ -105,12 +125,13 @@ pub(super) fn log_error(path: &Path, error: &DeltaTableError) -> StorageError {
     }
 }
 
-/// The manifest of a version, without the hashes of its files.
+/// The manifest of a version without the hashes of its files, and the files that its history lacks
+/// so far.
 async fn read_log(
     stores: &ObjectStores,
     path: &Path,
     version: Option<u64>,
-) -> DeltaResult<Option<TableManifest>> {
+) -> DeltaResult<Option<(TableManifest, BTreeSet<String>)>> {
     let Some(mut table) = load(stores, path).await? else {
         return Ok(None);
     };
@@ -121,12 +142,74 @@ async fn read_log(
     }
 
     let state = table.snapshot()?;
-    Ok(Some(TableManifest {
+    let files = list_files(path, state)?;
+    let mut history = read_history(path, &table).await?;
+    for file in &files {
+        history.entries.remove(&file.path);
+        history.files.remove(&file.path);
+    }
+
+    let manifest = TableManifest {
         id: state.metadata().id().to_owned(),
         version: state.version(),
         metadata: table_metadata(state),
-        files: list_files(path, state)?,
-    }))
+        files,
+        history: Some(history.entries),
+    };
+    Ok(Some((manifest, history.files)))
+}
+
+/// What a source with `since=last` may open on its way to a version. Paths are relative to the table.
+#[derive(Default)]
+struct LogHistory {
+    /// The SHA-256 hashes of the log entries.
+    entries: BTreeMap<String, String>,
+    /// Data files, change data files and deletion vectors.
+    files: BTreeSet<String>,
+}
+
+/// Reads the log backward, as far as the first missing entry, which no source can get past.
+async fn read_history(path: &Path, table: &DeltaTable) -> DeltaResult<LogHistory> {
+    let state = table.snapshot()?;
+    let has_feed = has_change_feed(state.snapshot().table_configuration());
+    let log = table.log_store();
+
+    let mut history = LogHistory::default();
+    let mut are_files_read = true;
+    for version in (0..=state.version()).rev() {
+        let Some(entry) = log.read_commit_entry(version).await? else {
+            break;
+        };
+        let hashes = hash_content(&entry[..]).map_err(wrapped)?;
+        history.entries.insert(entry_name(version), hashes.sha256);
+
+        // A source fails at an entry that it cannot parse, and at a file outside of the table.
+        // Without a feed, it also fails at removed rows, so overwritten data need not be hashed.
+        let actions = parse_entry(&entry, version).unwrap_or_default();
+        let removes_rows = |action: &Action| matches!(action, Action::Remove(it) if it.data_change);
+        are_files_read &= has_feed || !actions.iter().any(removes_rows);
+        if are_files_read {
+            let files = actions.into_iter().flat_map(changed_paths);
+            let inside = files.filter_map(|file| path_in_table(path, &file));
+            history.files.extend(inside);
+        }
+    }
+
+    Ok(history)
+}
+
+/// The files that tell which rows an action adds or removes.
+fn changed_paths(action: Action) -> Vec<String> {
+    let (path, vector) = match action {
+        Action::Add(it) if it.data_change => (it.path, it.deletion_vector),
+        Action::Remove(it) if it.data_change => (it.path, it.deletion_vector),
+        Action::Cdc(it) => (it.path, None),
+        _ => return Vec::new(),
+    };
+
+    let mut paths = vec![path];
+    paths.extend(vector.as_ref().and_then(stored_path));
+    paths
 }
 
 fn table_metadata(state: &DeltaTableState) -> BTreeMap<String, String> {

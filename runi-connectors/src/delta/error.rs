@@ -116,7 +116,7 @@ pub(super) enum IncompatibleTable {
 pub(super) enum HistoryGap {
     #[error("is at version {newest}, but an earlier run has read version {since}")]
     Rewound { newest: u64, since: u64 },
-    #[error("no longer has version {0} in its log, so its sink may need a longer `time_travel=`")]
+    #[error("no longer has version {0} in its log")]
     Expired(u64),
     #[error("was created again after an earlier run has read it")]
     Recreated,

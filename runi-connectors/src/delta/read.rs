@@ -126,15 +126,28 @@ impl TableFiles<'_> {
 }
 
 fn history_gap(spec: &SourceSpec<'_>, table: &str, gap: &HistoryGap) -> StorageError {
-    let alternative = match gap {
-        HistoryGap::RowsChanged(_) => ", or merge from the table's `delta.enableChangeDataFeed`",
-        _ => "",
-    };
-    let message = format!(
-        "{gap}, so its new rows cannot be told apart; reload everything with `--full-refresh`; to \
-         avoid this in the future, switch to a cursor such as `since=updated_at` before that \
-         reload{alternative}"
+    let mut precautions = Vec::new();
+    // A cursor cannot see deletes.
+    if spec.location.shape.deleted.is_none() {
+        precautions.push("switch to a cursor such as `since=updated_at` before that reload");
+    }
+    match gap {
+        HistoryGap::RowsChanged(_) => {
+            precautions.push("merge from the table's `delta.enableChangeDataFeed`");
+        }
+        HistoryGap::Expired(_) => precautions.push(
+            "raise the table's `delta.logRetentionDuration` (`time_travel=` if a Runi sink writes it)",
+        ),
+        _ => {}
+    }
+
+    let mut message = format!(
+        "{gap}, so its new rows cannot be told apart; reload everything with `--full-refresh`"
     );
+    if !precautions.is_empty() {
+        message.push_str("; to avoid this in the future, ");
+        message.push_str(&precautions.join(", or "));
+    }
     spec.bad_input(table, message)
 }
 
@@ -809,7 +822,7 @@ async fn changes_after(
     Ok(Ok(changes))
 }
 
-fn parse_entry(entry: &[u8], version: u64) -> Result<Vec<Action>, DeltaTableError> {
+pub(super) fn parse_entry(entry: &[u8], version: u64) -> Result<Vec<Action>, DeltaTableError> {
     let actions = serde_json::Deserializer::from_slice(entry).into_iter();
     actions.collect::<Result<_, _>>().map_err(|error| {
         DeltaTableError::generic(format!("cannot read version {version}: {error}"))

@@ -105,8 +105,8 @@ pub(crate) fn list_directory(
     Ok(files)
 }
 
-/// As [`list_directory`], but fails for a link or a special file. Other readers follow links, and
-/// would find rows that are not in the listing.
+/// As [`list_directory`], but fails for a link, a special file, or a path that the listing cannot
+/// represent. Other readers would find rows there that are not in the listing.
 pub(crate) fn list_confined_directory(
     stores: &ObjectStores,
     directory: &Path,
@@ -117,10 +117,18 @@ pub(crate) fn list_confined_directory(
 
     let is_ignored = |part: &str| part.starts_with('_') && !part.contains('=');
     let mut files = list_local(directory, |path| {
-        if !display_path(directory, path).split('/').any(is_ignored) {
-            confined_path(directory, path.strip_prefix(directory).unwrap_or(path))
-                .map_err(ConfinementError::into_invalid_content)?;
+        if display_path(directory, path).split('/').any(is_ignored) {
+            return Ok(());
         }
+
+        let name = path.strip_prefix(directory).unwrap_or(path);
+        if name.to_str().is_none() {
+            return Err(ConfinementError::NotUtf8(path.to_owned()).into_invalid_content());
+        }
+        confined_path(directory, name).map_err(ConfinementError::into_invalid_content)?;
+
+        // Otherwise, a path that is too long would count as missing.
+        if_found(path.symlink_metadata()).map_err(StorageError::io("read", path))?;
         Ok(())
     })?;
 

@@ -108,3 +108,25 @@ fn a_directory_with_a_linked_partition_cannot_be_verified() {
         assert_unverifiable(root.path());
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_directory_with_a_name_that_is_not_utf8_cannot_be_verified() {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+
+    for name in [&b"name=a/\xff.csv"[..], &b"name=\xff/a.csv"[..]] {
+        let root = tempdir().unwrap();
+        let added = root.path().join(OsStr::from_bytes(name));
+
+        // The lossy spelling of the name is an ordinary file, which must not stand in for it.
+        let lossy = PathBuf::from(added.to_string_lossy().into_owned());
+        fs::create_dir_all(lossy.parent().unwrap()).unwrap();
+        fs::write(&lossy, "id\n1\n").unwrap();
+        describe_content(&Default::default(), root.path(), None).unwrap();
+
+        fs::create_dir_all(added.parent().unwrap()).unwrap();
+        fs::write(&added, "id\n2\n").unwrap();
+        assert_unverifiable(root.path());
+    }
+}
