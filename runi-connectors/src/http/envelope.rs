@@ -26,7 +26,7 @@ const CURSORS: [&str; 5] = [
     "after",
     "endcursor",
 ];
-const TOTAL_PAGES: [&str; 4] = ["totalpages", "pages", "pagecount", "lastpage"];
+const TOTAL_PAGES: [&str; 5] = ["totalpages", "totalpage", "pages", "pagecount", "lastpage"];
 const TOTAL_RECORDS: [&str; 7] = [
     "total",
     "count",
@@ -41,6 +41,52 @@ const TOTAL_RECORDS: [&str; 7] = [
 const AMBIGUOUS_TOTALS: [[&str; 2]; 2] = [["total", "pages"], ["count", "pagecount"]];
 /// How the names of objects such as `metadata`, `paging` and `pageInfo` begin.
 const PAGINATION_OBJECTS: [&str; 3] = ["meta", "pag", "info"];
+
+/// The names of the values that say whether a request has succeeded.
+const OUTCOMES: [&str; 13] = [
+    "code",
+    "errcode",
+    "errno",
+    "errorcode",
+    "outcome",
+    "responsecode",
+    "result",
+    "resultcode",
+    "retcode",
+    "returncode",
+    "stat",
+    "status",
+    "statuscode",
+];
+/// The outcomes that conventionally mean success, in lower case.
+const SUCCESSES: [&str; 12] = [
+    "0",
+    "200",
+    "204",
+    "complete",
+    "completed",
+    "done",
+    "ok",
+    "succeeded",
+    "success",
+    "successful",
+    "true",
+    "zero_results",
+];
+
+/// A field such as `status` or `code`.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Outcome {
+    pub(super) name: String,
+    /// No message may quote it, because a response can repeat a secret.
+    value: String,
+}
+
+impl Outcome {
+    pub(super) fn is_conventional_success(&self) -> bool {
+        SUCCESSES.contains(&self.value.to_ascii_lowercase().as_str())
+    }
+}
 
 /// The number of records or pages in the whole result, according to a header or a field.
 pub(super) struct Total {
@@ -116,6 +162,15 @@ fn is_set(value: &Value) -> bool {
     }
 }
 
+/// The text of a number, a boolean or a string that is not empty.
+pub(super) fn scalar_text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) if !text.is_empty() => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
 /// The text of a URL or a cursor. `None` for the values with which APIs mark their last page.
 pub(super) fn token(value: &Value) -> Option<String> {
     match value {
@@ -154,12 +209,30 @@ impl<'a> Envelope<'a> {
         }
     }
 
+    /// The last value on the path to the records, and the number of keys that lead to it.
+    fn nearest_to_records(&self) -> Option<(usize, &'a Value)> {
+        let mut depths = (0..=self.root.len()).rev();
+        depths.find_map(|depth| Some((depth, self.get(self.root.get(..depth)?)?)))
+    }
+
+    /// Whether there is a record, or an array with items on the path to the records. Without a
+    /// root, an object is only a record if it has a value for `contract`.
+    pub(super) fn has_records(&self, contract: Option<&Contract>) -> bool {
+        match self.nearest_to_records() {
+            Some((_, Value::Array(items))) => !items.is_empty(),
+            Some((_, Value::Object(_))) if self.root.is_empty() => {
+                contract.is_none_or(|contract| self.has_value_for(contract))
+            }
+            Some((depth, Value::Object(entries))) => {
+                depth == self.root.len() && !entries.is_empty()
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the path to the records ends at a missing key, at null or at `{}`.
     pub(super) fn lacks_records(&self) -> bool {
-        let mut depths = (0..=self.root.len()).rev();
-        let deepest = depths.find_map(|depth| Some((depth, self.get(self.root.get(..depth)?)?)));
-
-        match deepest {
+        match self.nearest_to_records() {
             Some((_, Value::Null)) => true,
             Some((depth, Value::Object(entries))) => depth < self.root.len() || entries.is_empty(),
             _ => false,
@@ -214,13 +287,37 @@ impl<'a> Envelope<'a> {
 
     /// Whether a response without a root has a field such as `error`, and no value for `contract`.
     pub(super) fn is_error_instead_of(&self, contract: &Contract) -> bool {
+        self.root.is_empty() && self.has_error_field() && !self.has_value_for(contract)
+    }
+
+    /// An empty array is no value, because a step may unnest the records from it.
+    fn has_value_for(&self, contract: &Contract) -> bool {
         let fields = contract.fields.iter().map(|field| field.name.as_str());
         let old_names = contract.renamed.iter().map(|rule| rule.from.as_str());
         let mut values = fields
             .chain(old_names)
             .filter_map(|name| self.document.get(name));
 
-        self.root.is_empty() && self.has_error_field() && values.all(Value::is_null)
+        values.any(|value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty))
+    }
+
+    /// The outcomes in the objects that contain the records or describe the pages.
+    pub(super) fn outcomes(&self) -> Vec<Outcome> {
+        let values = self.collect_values(true);
+        let is_outcome =
+            |it: &&EnvelopeValue<'_>| it.is_named(&OUTCOMES) && self.describes_pages(it.parent());
+        let outcome = |it: &EnvelopeValue<'_>| {
+            Some(Outcome {
+                name: it.keys.join("."),
+                value: scalar_text(it.value)?,
+            })
+        };
+
+        values
+            .iter()
+            .filter(is_outcome)
+            .filter_map(outcome)
+            .collect()
     }
 
     /// Whether a total is only a lower bound, which Elasticsearch marks with `"relation": "gte"`.
@@ -327,9 +424,14 @@ impl<'a> Envelope<'a> {
     }
 
     fn values(&self) -> Vec<EnvelopeValue<'a>> {
+        self.collect_values(self.record_count().is_some())
+    }
+
+    /// Without a root, `is_envelope` says whether the document is searched although it may be a
+    /// record.
+    fn collect_values(&self, is_envelope: bool) -> Vec<EnvelopeValue<'a>> {
         let mut values = Vec::new();
         let mut pending = vec![(Vec::new(), self.document)];
-        let is_envelope = self.record_count().is_some();
 
         while let Some((keys, value)) = pending.pop() {
             match value {

@@ -5,10 +5,11 @@
 //! cut off. So a response with a defect only counts if a second request has the same defect.
 //! Otherwise it was lost, like one that never arrived.
 
-use super::client::{ApiClient, ApiResponse, RETRY, RequestError};
+use super::client::{ApiClient, ApiResponse, BYTE_ORDER_MARK, RETRY, RequestError};
 use super::pagination::{Defect, Paginator, is_page_rejected};
 use super::read_body;
 use super::spool::ResponseSpool;
+use ureq::http::header::CONTENT_TYPE;
 use url::Url;
 
 pub(super) struct FetchedPage {
@@ -16,6 +17,24 @@ pub(super) struct FetchedPage {
     /// `None` if it is too large to be parsed.
     pub(super) body: Option<Vec<u8>>,
     defect: Option<Defect>,
+}
+
+impl FetchedPage {
+    /// The content type alone does not tell, because many servers send data as `text/html`.
+    pub(super) fn is_html(&self) -> bool {
+        let starts_with = |bytes: &[u8], prefix: &str| {
+            let start = bytes.get(..prefix.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+        };
+
+        let content_type = self.response.headers.get(CONTENT_TYPE);
+        let body = self.body.as_deref().unwrap_or_default();
+        let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
+        let body = body.trim_ascii_start();
+
+        content_type.is_some_and(|it| starts_with(it.as_bytes(), "text/html"))
+            && (starts_with(body, "<!doctype html") || starts_with(body, "<html"))
+    }
 }
 
 /// Appends the body of the response that counts to `spool`.

@@ -161,6 +161,9 @@ impl HttpConnector {
             let previous = paginator.take_snapshot();
             let start = spool.size();
             let step = match fetch_page(client, &url, &mut spool, &mut paginator, is_json) {
+                Ok(page) if rejects_html(spec) && page.is_html() => {
+                    Err(PageError::Html(pages.len() + 1))
+                }
                 Ok(page) => paginator.advance(&page.response, page.body.as_deref(), is_json),
                 Err(RequestError::Status(StatusCode::NOT_FOUND)) if pages.is_empty() => {
                     return Err(lost_page.map_or_else(|| no_input(spec), lost_error));
@@ -347,6 +350,15 @@ fn is_plain_json(spec: &SourceSpec<'_>) -> bool {
     matches!(spec.location.format, StorageFormat::Json { .. })
         && spec.compression().resolve(&spec.location.path) == Compression::None
         && spec.location.shape.encoding.is_none()
+}
+
+/// Whether the format would decode an error page as malformed records. Such a page often quotes the
+/// request, whose secrets would then reach the quarantine.
+fn rejects_html(spec: &SourceSpec<'_>) -> bool {
+    matches!(
+        spec.location.format,
+        StorageFormat::Csv(_) | StorageFormat::Json { .. }
+    )
 }
 
 /// `None` if the body is too large.

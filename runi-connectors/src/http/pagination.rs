@@ -5,11 +5,14 @@
 //! or a total was announced and has not arrived. A next page that is rejected, repeated or
 //! endlessly empty is an error too, unless a flag or a total had marked the last page. `more=` and
 //! `total=` replace the detection.
+//!
+//! An error message with a success status looks like the end. So a page without records only counts
+//! if its fields such as `status` evidently report success. `success=` replaces this detection.
 
 use super::announcements::{NextPageSigns, Totals, header_token};
 use super::boundary::PageSnapshot;
 use super::client::{ApiResponse, BYTE_ORDER_MARK};
-use super::envelope::{Envelope, token};
+use super::envelope::{Envelope, Outcome, scalar_text, token};
 use super::replay::{PageTrace, ReplayLog};
 use runi_http::next_link;
 use runi_io::RETRY_HINT;
@@ -71,6 +74,25 @@ pub(super) enum PageError {
     NoRecords(u64),
     #[error("reports an error in page {0}; check the query and the secrets")]
     Failed(u64),
+    #[error("has an HTML document as page {0}; check the address, the query and the secrets")]
+    Html(usize),
+    #[error(
+        "may report an error in page {0}, which has no records and an unknown value of `{1}`; run \
+         again, check the query and the secrets, or, if this is no error, list the values that mean \
+         success, as in `success=\"{1}=OK|EMPTY\"`; write `success=none` if `{1}` means something \
+         else"
+    )]
+    UnknownOutcome(u64, String),
+    #[error(
+        "does not report success in page {0}: `{1}` is missing or has none of the values in \
+         `success=`; run again, or check the query, the secrets and `success=`"
+    )]
+    Unsuccessful(u64, String),
+    #[error(
+        "has no JSON document as page {0} that is complete, plain UTF-8 and at most 64 MiB, so \
+         `success=` cannot be checked"
+    )]
+    UncheckedSuccess(u64),
     #[error(
         "probably reports an error in page {0}, which has new fields and no records; check the \
          query and the secrets, or, if this is how the API ends, name an exact total with `total=` \
@@ -151,6 +173,8 @@ pub(super) struct Paginator<'a> {
     snapshot: Option<PageSnapshot>,
     /// The top-level keys of the earlier pages.
     known_keys: HashSet<String>,
+    /// The outcomes of the earlier pages with records, which therefore mean success.
+    known_outcomes: HashSet<Outcome>,
     /// The name of the header or field that announced a page which has not arrived.
     announced_by: Option<String>,
     /// Whether a flag has marked the last page, and no records have arrived since.
@@ -198,6 +222,7 @@ impl<'a> Paginator<'a> {
             pages: 0,
             empty_pages: 0,
             known_keys: HashSet::new(),
+            known_outcomes: HashSet::new(),
             announced_by: None,
             is_marked_last: false,
             is_flag_refuted: false,
@@ -381,6 +406,7 @@ impl<'a> Paginator<'a> {
         if self.has_arrays && document.as_ref().is_some_and(Value::is_object) {
             return Err(PageError::Failed(self.pages));
         }
+        self.check_declared_success(response, envelope)?;
         if let Some(envelope) = envelope {
             self.check_failure(&response.headers, envelope)?;
         }
@@ -546,6 +572,42 @@ impl<'a> Paginator<'a> {
         }
     }
 
+    /// Every page must have one of the values in `success=`, unless its status rules out a body.
+    fn check_declared_success(
+        &self,
+        response: &ApiResponse,
+        envelope: Option<&Envelope<'_>>,
+    ) -> Result<(), PageError> {
+        let PageHint::Named(field) = &self.request.success else {
+            return Ok(());
+        };
+        if response.status == StatusCode::NO_CONTENT {
+            return Ok(());
+        }
+
+        let envelope = envelope.ok_or(PageError::UncheckedSuccess(self.pages))?;
+        match envelope.get(&field.keys).and_then(scalar_text) {
+            Some(value) if field.values.contains(&value) => Ok(()),
+            _ => Err(PageError::Unsuccessful(self.pages, field.keys.join("."))),
+        }
+    }
+
+    /// Each outcome of a page without records must be conventional, or known from one with records.
+    fn check_outcomes(&mut self, envelope: &Envelope<'_>) -> Result<(), PageError> {
+        let outcomes = envelope.outcomes();
+        if envelope.has_records(self.contract) {
+            self.known_outcomes.extend(outcomes);
+            return Ok(());
+        }
+
+        let is_unknown =
+            |it: &Outcome| !it.is_conventional_success() && !self.known_outcomes.contains(it);
+        match outcomes.into_iter().find(is_unknown) {
+            Some(outcome) => Err(PageError::UnknownOutcome(self.pages, outcome.name)),
+            None => Ok(()),
+        }
+    }
+
     /// Some APIs omit an empty array. But a page without it that has new keys is an error message,
     /// unless the field in `more=` or `total=` shows that no records are left.
     fn check_failure(
@@ -557,12 +619,15 @@ impl<'a> Paginator<'a> {
         self.known_keys.extend(envelope.keys().cloned());
 
         let is_unfamiliar = self.pages > 1 && self.known_keys.len() > known;
-        let is_message = is_unfamiliar && self.root.is_empty() && envelope.has_error_field();
-        let replaces_record = self
-            .contract
-            .is_some_and(|contract| envelope.is_error_instead_of(contract));
-        if envelope.has_error() || replaces_record || is_message {
-            return Err(PageError::Failed(self.pages));
+        if self.request.success.is_detect() {
+            let is_message = is_unfamiliar && self.root.is_empty() && envelope.has_error_field();
+            let replaces_record = self
+                .contract
+                .is_some_and(|contract| envelope.is_error_instead_of(contract));
+            if envelope.has_error() || replaces_record || is_message {
+                return Err(PageError::Failed(self.pages));
+            }
+            self.check_outcomes(envelope)?;
         }
 
         if is_unfamiliar && envelope.records().is_none() && !self.is_named_end(headers, envelope) {

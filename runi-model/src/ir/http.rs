@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 const SECRET: &str = "secret://";
 
 /// Headers, parameters and driver options whose names end like this carry credentials.
-const CREDENTIALS: [&str; 12] = [
+const CREDENTIALS: [&str; 13] = [
     "accesskey",
     "apikey",
+    "authkey",
     "authorization",
     "authorizationheader",
     "cookie",
@@ -29,7 +30,7 @@ const POSITIONS: [&str; 4] = ["continuationtoken", "nexttoken", "pagetoken", "sy
 pub fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase().replace(['-', '_', '.'], "");
     let ends_with_any = |endings: &[&str]| endings.iter().any(|it| name.ends_with(it));
-    ["key", "sig"].contains(&name.as_str())
+    ["key", "sig", "xauth"].contains(&name.as_str())
         || (ends_with_any(&CREDENTIALS) && !ends_with_any(&POSITIONS))
 }
 
@@ -49,12 +50,15 @@ pub struct HttpRequest {
     /// `total=`: the header, or the keys in the JSON body, with the number of all records.
     #[serde(skip_serializing_if = "PageHint::is_detect")]
     pub total: PageHint<Vec<String>>,
+    /// `success=`: the field that tells a page from an error message with a success status.
+    #[serde(skip_serializing_if = "PageHint::is_detect")]
+    pub success: PageHint<SuccessField>,
     /// `recheck=false`: no second request looks for moved records or for a body that was cut off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_recheck: bool,
 }
 
-/// Where a response says something about the other pages.
+/// Where a response says something about its own outcome, or about the other pages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PageHint<T> {
@@ -79,6 +83,14 @@ pub struct MoreFlag {
     pub keys: Vec<String>,
     /// Whether it is true on the last page instead.
     pub is_negated: bool,
+}
+
+/// A field in the JSON body that has one of these values if the request has succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuccessField {
+    pub keys: Vec<String>,
+    /// Strings without their quotes, numbers or booleans.
+    pub values: Vec<String>,
 }
 
 /// How a response leads to the next page.

@@ -37,7 +37,7 @@ pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::DatabaseSystem;
 pub use during::is_interval_template;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
-pub use http::{HttpRequest, MoreFlag, PageHint, Pagination, is_credential};
+pub use http::{HttpRequest, MoreFlag, PageHint, Pagination, SuccessField, is_credential};
 pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
     Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,

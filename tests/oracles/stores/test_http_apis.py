@@ -223,6 +223,23 @@ def test_secrets_are_sent_with_each_page_and_stored_nowhere(api, client):
     assert not [it for it in files if TOKEN.encode() in it.read_bytes()]
 
 
+@pytest.mark.parametrize("type", ["json", "csv"])
+@pytest.mark.parametrize("start", ["<html>", "\n<!DOCTYPE html>\n<html>"])
+def test_an_html_page_is_not_read_as_records(api, client, type, start):
+    body = f"{start}Cannot GET /items?api_key={TOKEN}</html>"
+    api.respond = lambda query: (200, {"Content-Type": "text/html"}, body)
+    client.define(f"{api.url}?api_key=secret://crm/token", "", type)
+
+    client.fails("E2106", "HTML document")
+
+
+def test_data_with_the_content_type_of_html_is_read(api, client):
+    api.respond = lambda query: (200, {"Content-Type": "text/html"}, RECORDS)
+    client.define(f"{api.url}?api_key=secret://crm/token", "")
+
+    assert client.records() == RECORDS
+
+
 def test_another_server_gets_no_secret(api, client):
     client.define(
         f"{api.url}?key=secret://crm/token", ', headers="X-Api-Key: secret://crm/token"'
@@ -311,6 +328,8 @@ def test_downloaded_pages_are_encrypted(api, client):
         ("https://example.com/items?api_key=abc", ""),
         ("https://example.com/items?refresh_token=abc", ""),
         ("https://example.com/items", ', headers="Authorization: Bearer abc"'),
+        ("https://example.com/items", ', headers="X-Auth: abc"'),
+        ("https://example.com/items", ', headers="X-Auth-Key: abc"'),
         ("http://example.com/items", ', headers="Authorization: secret://crm/token"'),
     ],
 )
@@ -698,6 +717,85 @@ def test_errors_beside_the_records_fail(api, client):
     client.fails("E2106", "reports an error")
 
 
+@pytest.mark.parametrize("pagination", ["", ", page=page", ", next=none"])
+@pytest.mark.parametrize(
+    ("outcome", "name"),
+    [
+        ({"status": TOKEN, "message": TOKEN}, "`status`"),
+        ({"status": "ok", "errorCode": -200}, "`errorCode`"),
+        ({"meta": {"code": 429}}, "`meta.code`"),
+    ],
+)
+def test_an_unknown_outcome_is_no_empty_result(api, client, pagination, outcome, name):
+    serve(api, client, pagination, [outcome | {"data": []}])
+
+    client.fails("E2106", "may report an error", name, "`success=")
+
+
+@pytest.mark.parametrize("data", [{"list": []}, {}, [], None])
+def test_the_last_page_needs_the_outcome_of_the_others(api, client, data):
+    first = {"code": 1000, "data": {"list": RECORDS}}
+    last = {"code": 40100, "data": data}
+    api.respond = lambda query: first if query["page"] == "1" else last
+    client.define(f"{api.url}?page=1", ', root="data.list", page=page')
+    client.fails("E2106", "may report an error in page 2")
+
+    last = {"code": 1000, "data": {"list": []}}
+    assert client.records() == RECORDS
+
+
+@pytest.mark.parametrize("status", ["OK", "Success", "ZERO_RESULTS", 0, 200, None])
+def test_an_empty_result_can_have_a_conventional_outcome(api, client, status):
+    serve(api, client, "", [{"status": status, "query": {"code": "EUR"}, "data": []}])
+
+    assert client.records() == []
+
+
+def test_the_status_of_a_record_is_no_outcome(api, client):
+    client.write("contracts/item.contract", "Contract: Item\n  id  int64\n")
+    client.define(api.url, ", next=none")
+
+    api.respond = lambda query: {"status": "failed"}
+    client.fails("E2106", "may report an error")
+
+    api.respond = lambda query: {"id": 1, "status": "failed"}
+    assert client.records() == [{"id": 1}]
+
+
+def test_declared_success_is_checked_on_every_page(api, client):
+    arguments = ', page=page, success="head.state=1|EMPTY"'
+    first = {"head": {"state": 1}, "code": "a", "data": RECORDS}
+    last = {"head": {"state": "EMPTY"}, "code": "b", "data": []}
+
+    for head in ({"state": 0}, {"state": TOKEN}, {}):
+        for pages in ([first | {"head": head}, last], [first, last | {"head": head}]):
+            serve(api, client, arguments, pages)
+            client.fails("E2106", "does not report success", "`head.state`")
+
+    for end in (last, (204, {}, "")):
+        serve(api, client, arguments, [first, end])
+        assert client.records() == RECORDS
+
+
+def test_success_none_turns_the_detection_off(api, client):
+    serve(api, client, ", success=none", [{"code": "EUR", "data": []}])
+
+    assert client.records() == []
+
+
+@pytest.mark.parametrize("value", ["status", "status=", "=OK", "status=OK|"])
+def test_success_needs_a_field_and_its_values(api, client, value):
+    client.define(api.url, f', success="{value}"')
+
+    assert "not a valid value of `success=`" in client.run("check", exit=None)
+
+
+def test_a_total_of_pages_can_be_singular(api, client):
+    serve(api, client, ", page=page", [{"data": RECORDS, "total_page": 2}])
+
+    client.fails("E2106", "`total_page` announced")
+
+
 def test_a_misspelled_next_fails_or_warns(api, client):
     warning = "no field or header `onwrd`"
     arguments = ", next=onwrd, cursor=page"
@@ -749,7 +847,8 @@ def test_an_empty_result_may_omit_its_records(
     ("response", "message"),
     [
         ({"hits": 0}, "`total=`"),
-        ({"total": 0, "status": "error", "message": "invalid token"}, "`total=`"),
+        ({"total": 0, "message": "invalid token"}, "`total=`"),
+        ({"total": 0, "status": "error", "message": "invalid token"}, "`status`"),
         ({"message": "busy"}, "`root=`"),
         ({"totalItems": 0, "error": "quota"}, "reports an error"),
         ({"totalItems": 0, "items": RECORDS}, "`root=`"),

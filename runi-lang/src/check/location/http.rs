@@ -8,17 +8,19 @@ use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::LITERAL_SECRET;
 use runi_model::ir::{
     DataLocation, HttpRequest, MoreFlag, PageHint, Pagination, StorageFormat, StorageKind,
-    is_credential,
+    SuccessField, is_credential,
 };
 
-pub(super) const ARGUMENTS: [&str; 8] = [
-    "headers", "next", "cursor", "page", "offset", "more", "total", "recheck",
+pub(super) const ARGUMENTS: [&str; 9] = [
+    "headers", "next", "cursor", "page", "offset", "more", "total", "success", "recheck",
 ];
 
 const MORE_HELP: &str = "write `none`, or the keys that lead to a flag, such as \
      `more=\"meta.has_more\"` or `more=\"not is_last\"`";
 const TOTAL_HELP: &str = "write `none`, a header, or the keys that lead to the number of records, \
      such as `total=\"meta.total\"`";
+const SUCCESS_HELP: &str = "write `none`, or the keys that lead to a field and its values on \
+     success, such as `success=\"status=OK|ZERO_RESULTS\"`";
 
 impl EndpointArguments<'_, '_> {
     /// Whether the source takes the [`ARGUMENTS`]. It ignores them if its environment replaces the
@@ -60,6 +62,7 @@ impl EndpointArguments<'_, '_> {
             pagination: self.pagination(&location.format),
             more: self.page_hint("more", MORE_HELP, more_flag),
             total: self.page_hint("total", TOTAL_HELP, root),
+            success: self.page_hint("success", SUCCESS_HELP, success_field),
             skips_recheck: !self.boolean("recheck", true),
         };
         self.check_credentials(&request, address);
@@ -196,6 +199,17 @@ fn more_flag(text: &str) -> Option<MoreFlag> {
         keys: root(negated.unwrap_or(text).trim())?,
         is_negated: negated.is_some(),
     })
+}
+
+fn success_field(text: &str) -> Option<SuccessField> {
+    let (path, values) = text.split_once('=')?;
+    let values: Vec<String> = values.split('|').map(|it| it.trim().to_owned()).collect();
+    if values.iter().any(String::is_empty) {
+        return None;
+    }
+
+    let keys = root(path.trim()).filter(|keys| !keys.is_empty())?;
+    Some(SuccessField { keys, values })
 }
 
 /// Whether requests to this address leave the machine without TLS.
