@@ -43,13 +43,23 @@ pub(crate) enum AdbcError {
 }
 
 impl AdbcError {
-    /// Drivers quote a URI or an option that they cannot parse.
+    /// Drivers quote a URI or an option that they cannot parse, often with backslash escapes.
     pub(crate) fn without_secret(mut self, secret: &str) -> Self {
         if let Self::Driver(error) = &mut self
             && !secret.is_empty()
         {
-            let message = error.message.replace(secret, HIDDEN);
-            error.message = message.replace(&encoded(secret), HIDDEN);
+            let json = serde_json::Value::from(secret).to_string();
+            let unquoted = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+
+            // The secret itself comes last, because it can be a part of another form.
+            for form in [
+                secret.escape_debug().to_string().as_str(),
+                unquoted.unwrap_or(secret),
+                encoded(secret).as_str(),
+                secret,
+            ] {
+                error.message = error.message.replace(form, HIDDEN);
+            }
         }
         self
     }
@@ -300,5 +310,22 @@ impl HostChannel {
             responses: received,
             host,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use adbc_core::error::{Error, Status};
+
+    #[test]
+    fn an_error_hides_each_form_of_the_secret() {
+        for form in [r#"a"b'c\"#, r#"a\"b'c\\"#, r#"a\"b\'c\\"#, "a%22b%27c%5C"] {
+            let message = format!("cannot parse {form}");
+            let error = Error::with_message_and_status(message, Status::InvalidArguments);
+            let error = AdbcError::Driver(error.into()).without_secret(r#"a"b'c\"#);
+
+            assert_eq!(error.to_string(), "cannot parse ***", "{form}");
+        }
     }
 }

@@ -30,7 +30,8 @@ impl<'a> AdbcUrl<'a> {
     /// The start of every ADBC URL.
     pub const PREFIX: &'static str = "adbc+";
 
-    /// Returns `None` if the URL is malformed, or if a part of it could name a file.
+    /// Returns `None` if the URL is malformed, if a part of it could name a file, or if it omits
+    /// the database of PostgreSQL.
     #[must_use]
     pub fn parse(url: &'a str) -> Option<Self> {
         let (schemes, rest) = url.strip_prefix(Self::PREFIX)?.split_once("://")?;
@@ -42,6 +43,11 @@ impl<'a> AdbcUrl<'a> {
             None => (None, authority),
         };
 
+        // libpq would take the database from the environment or the user's name, so privacy labels
+        // could not be matched by the address.
+        let is_postgres = matches!(&*driver.to_ascii_lowercase(), "postgres" | "postgresql");
+        let needs_database = is_postgres || server.is_empty();
+
         let is_valid = !driver.is_empty()
             && !scheme.is_empty()
             && has_only(driver, "-")
@@ -49,7 +55,7 @@ impl<'a> AdbcUrl<'a> {
             && !scheme.to_ascii_lowercase().contains("file")
             && has_only(server, ".-_:[]")
             && has_only(database, ".-_$")
-            && !(server.is_empty() && database.is_empty());
+            && !(needs_database && database.is_empty());
         if !is_valid {
             return None;
         }
@@ -159,6 +165,16 @@ mod tests {
             ),
         ] {
             assert_eq!(AdbcUrl::parse(url).unwrap().address(), address);
+        }
+    }
+
+    #[test]
+    fn a_postgres_url_must_name_its_database() {
+        for url in [
+            "adbc+postgresql://ann@db:5432",
+            "adbc+PostgreSQL+postgres://ann@db/?sslmode=require",
+        ] {
+            assert_eq!(AdbcUrl::parse(url), None, "{url}");
         }
     }
 

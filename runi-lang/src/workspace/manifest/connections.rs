@@ -38,7 +38,8 @@ const WANTED_FOR_SNOWFLAKE: &str = "an address such as \
      setting is `authenticator=programmatic_access_token` or `oauth`";
 
 const WANTED_FOR_ADBC: &str = "an address such as `adbc+postgresql://user@host:5432/database`, \
-     with the name of an installed driver, and without file paths in its options";
+     with the name of an installed driver, and without file paths in its options; PostgreSQL needs \
+     the database";
 
 /// Adds the connections in `table` to `known`.
 pub(super) fn read(
