@@ -58,7 +58,7 @@ impl FileEncoding {
                 let compression = dialect.compression.resolve(&self.location.path);
                 let compressed = CompressedOutput::new(output, compression)?;
                 let shape = &self.location.shape;
-                let mut encoder = CsvEncoder::new(compressed, dialect.clone(), shape, fields);
+                let mut encoder = CsvEncoder::new(compressed, dialect.clone(), shape, fields)?;
                 encoder.write_preamble()?;
                 output = encoder.into_output()?;
             }

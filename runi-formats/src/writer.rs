@@ -208,7 +208,7 @@ impl FileEncoding {
             StorageFormat::Csv(format) => {
                 let output = compressed(output, format.compression)?;
                 let shape = &self.location.shape;
-                let mut encoder = CsvEncoder::new(output, format.clone(), shape, fields);
+                let mut encoder = CsvEncoder::new(output, format.clone(), shape, fields)?;
                 if !self.omits_preamble {
                     encoder.write_preamble()?;
                 }

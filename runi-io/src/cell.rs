@@ -23,6 +23,9 @@ pub enum CellKind {
     Nested = 8,
     /// A value in PostgreSQL's binary format.
     Binary = 9,
+    /// A quoted CSV cell with backslash escapes or doubled quotes. The bytes include the outer
+    /// quotes.
+    Backslashed = 10,
 }
 
 impl CellKind {
@@ -37,13 +40,17 @@ impl CellKind {
             7 => Self::Escaped,
             8 => Self::Nested,
             9 => Self::Binary,
+            10 => Self::Backslashed,
             _ => Self::Null,
         }
     }
 
     /// Whether this is a CSV cell, which is untyped and can be parsed as any type.
     pub fn is_csv(self) -> bool {
-        matches!(self, Self::Bare | Self::Quoted | Self::Doubled)
+        matches!(
+            self,
+            Self::Bare | Self::Quoted | Self::Doubled | Self::Backslashed
+        )
     }
 }
 
@@ -100,7 +107,8 @@ impl CellSpan {
     pub fn value(self, data: &[u8], quote: u8) -> Cow<'_, [u8]> {
         let bytes = self.bytes(data);
         match self.kind() {
-            CellKind::Doubled => Cow::Owned(undouble(bytes, quote)),
+            CellKind::Doubled => Cow::Owned(unquote(bytes, quote, quote)),
+            CellKind::Backslashed => Cow::Owned(unquote(bytes, quote, b'\\')),
             CellKind::Escaped => Cow::Owned(unescape(bytes)),
             _ => Cow::Borrowed(bytes),
         }
@@ -113,15 +121,26 @@ impl CellSpan {
     }
 }
 
-/// Removes the outer quotes of a CSV cell and replaces doubled quotes by single ones.
-fn undouble(bytes: &[u8], quote: u8) -> Vec<u8> {
+/// Removes the outer quotes of a CSV cell, and each quote or `escape` that escapes the next one. An
+/// `escape` before any other byte is text.
+fn unquote(bytes: &[u8], quote: u8, escape: u8) -> Vec<u8> {
     let mut rest = bytes.strip_prefix(&[quote]).unwrap_or(bytes);
     rest = rest.strip_suffix(&[quote]).unwrap_or(rest);
     let mut out = Vec::with_capacity(rest.len());
-    while let Some(hit) = memchr::memchr(quote, rest) {
-        let (text, after) = rest.split_at(hit + 1);
+    while let Some(hit) = memchr::memchr2(quote, escape, rest) {
+        let (text, special) = rest.split_at(hit);
         out.extend_from_slice(text);
-        rest = after.strip_prefix(&[quote]).unwrap_or(after);
+        rest = match special {
+            [_, escaped, after @ ..] if *escaped == quote || *escaped == escape => {
+                out.push(*escaped);
+                after
+            }
+            [literal, after @ ..] => {
+                out.push(*literal);
+                after
+            }
+            [] => special,
+        };
     }
     out.extend_from_slice(rest);
     out

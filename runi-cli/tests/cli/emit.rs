@@ -90,7 +90,10 @@ fn a_source_that_the_database_cannot_read_names_its_table() {
             "type=parquet, path=\"data/rows.parquet\"",
         )],
     );
-    let table = r#"create table runi_data."data/rows.parquet" ("id" bigint, "name" text)"#;
+    let table = concat!(
+        "create schema if not exists runi_data; ",
+        r#"create table runi_data."data/rows.parquet" ("id" bigint, "name" text)"#
+    );
     space
         .runi(&POSTGRES)
         .exits(0)

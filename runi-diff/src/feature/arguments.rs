@@ -28,6 +28,7 @@ pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, Stri
         match name.as_str() {
             "path" => *text = normalize_path(text),
             "delimiter" if text == "\\t" => "tab".clone_into(text),
+            "quote" if text.is_empty() => "none".clone_into(text),
             "by" | "key" | "partition" => {
                 let mut columns: Vec<&str> = text.split(',').map(str::trim).collect();
                 if name == "by" {

@@ -112,7 +112,11 @@ impl ScriptDialect for DuckDbDialect {
             | StorageFormat::Spreadsheet(_)
             | StorageFormat::Plugin(_) => return None,
             StorageFormat::Csv(csv) => {
-                let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
+                let delimiter = csv_character(csv.delimiter)?;
+                let quote = match csv.quote {
+                    Some(_) => csv_character(csv.standard_quote()?)?,
+                    None => text(""),
+                };
                 let names = if csv.header {
                     by_name.to_owned()
                 } else {

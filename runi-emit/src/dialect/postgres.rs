@@ -73,7 +73,8 @@ impl ScriptDialect for PostgresDialect {
                 let [null] = csv.nulls.as_slice() else {
                     return None;
                 };
-                let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
+                let delimiter = csv_character(csv.delimiter)?;
+                let quote = csv_character(csv.standard_quote()?)?;
                 let create = if csv.header {
                     format!(
                         "create temporary table \"runi:lines\" (line text);\n\

@@ -4,8 +4,8 @@
 use super::cells::{from_json, from_text, quarantine_value};
 use super::rules::StageChecks;
 use super::{
-    INTERNAL_PREFIX, LayerKind, LayeredQuery, PipelineLowering, ScriptRelation, ScriptStatement,
-    has_nanoseconds, table_at,
+    DATA_SCHEMA, INTERNAL_PREFIX, LayerKind, LayeredQuery, PipelineLowering, ScriptRelation,
+    ScriptStatement, has_nanoseconds, table_at,
 };
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
@@ -37,13 +37,7 @@ enum CellEncoding<'s> {
 fn reads_as_written(source: &StorageFormat, sink: &StorageFormat) -> bool {
     match (source, sink) {
         (StorageFormat::Csv(read), StorageFormat::Csv(written)) => {
-            (read.header, read.delimiter, read.quote, &read.nulls)
-                == (
-                    written.header,
-                    written.delimiter,
-                    written.quote,
-                    &written.nulls,
-                )
+            source.record_format() == sink.record_format() && read.nulls == written.nulls
         }
         _ => true,
     }
@@ -348,7 +342,8 @@ impl<'a> PipelineLowering<'a> {
             self.gaps.warn(
                 &TABLE_TO_FILL,
                 format!(
-                    "load `{}` into this table first: create table {stored} ({columns})",
+                    "load `{}` into this table first: create schema if not exists {DATA_SCHEMA}; \
+                     create table {stored} ({columns})",
                     location.path
                 ),
             );

@@ -224,7 +224,7 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
         let kind = cell.kind();
         let value = match kind {
             CellKind::Null => None,
-            CellKind::Doubled | CellKind::Escaped if accepts(kind) => {
+            CellKind::Doubled | CellKind::Backslashed | CellKind::Escaped if accepts(kind) => {
                 parse(&cell.value(cells.data, cells.quote))
             }
             _ if accepts(kind) => parse(cell.bytes(cells.data)),
@@ -288,7 +288,7 @@ fn text(cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     for (row, cell) in cells.iter().enumerate() {
         match cell.kind() {
             CellKind::Null => nulls.set(row),
-            CellKind::Doubled | CellKind::Escaped => {
+            CellKind::Doubled | CellKind::Backslashed | CellKind::Escaped => {
                 values.extend_from_slice(&cell.value(cells.data, cells.quote))
             }
             // Other JSON values become their text: `300` is "300".

@@ -2,7 +2,7 @@
 
 use super::records::CsvFormat;
 use crate::path_columns;
-use crate::text::{Framing, TextFile, TextReader, head, text_schema};
+use crate::text::{Framing, Quoting, TextFile, TextReader, head, text_schema};
 use memchr::memchr;
 use runi_io::StorageError;
 use runi_io::source::drift::{self, ColumnMatch};
@@ -27,14 +27,10 @@ pub(crate) fn open(
     let CsvDialect {
         delimiter,
         header,
-        quote,
         nulls,
         ..
     } = format;
-    let framing = Framing::Quoted {
-        delimiter: *delimiter,
-        quote: *quote,
-    };
+    let (quoting, framing) = record_syntax(format);
 
     let several = files.len() > 1;
     let mut names: Vec<String> = spec
@@ -48,11 +44,11 @@ pub(crate) fn open(
         let bad = |message: String| spec.bad_input(&file.name, message);
         let head = head(spec, &file, framing, 1)?;
         let first = head.records.first().map(|span| span.slice(&head.data));
+        let format = CsvFormat::new(*delimiter, quoting, nulls);
         if *header {
-            check_header(first, head.broken, *quote, bad)?;
+            check_header(first, head.broken, &format, bad)?;
         }
 
-        let format = CsvFormat::new(*delimiter, *quote, nulls);
         let cells = first.map(|record| format.cell_values(record));
         let in_file = || {
             names
@@ -134,11 +130,23 @@ pub(crate) fn open(
         .into_splittable_source(drift::check(spec, drifts)?, None))
 }
 
+/// How cells are quoted, and how records end. Without quoting, each line is a record.
+fn record_syntax(format: &CsvDialect) -> (Option<Quoting>, Framing) {
+    let Some(quote) = format.quote else {
+        return (None, Framing::Lines);
+    };
+
+    let backslash = format.backslash_escapes.then_some(b'\\');
+    let escape = backslash.unwrap_or(quote);
+    let (delimiter, quoting) = (format.delimiter, Quoting { quote, escape });
+    (Some(quoting), Framing::Quoted { delimiter, quoting })
+}
+
 /// Rejects a first record that cannot be a header. `broken` says why it is malformed.
 fn check_header(
     first: Option<&[u8]>,
     broken: Option<impl Display>,
-    quote: u8,
+    format: &CsvFormat,
     bad: impl Fn(String) -> StorageError,
 ) -> Result<(), StorageError> {
     if first.is_some_and(|record| record.starts_with(b"{\"")) {
@@ -151,17 +159,16 @@ fn check_header(
         ));
     }
 
-    if let Some(reason) = broken {
-        return Err(bad(format!("has a header that {reason}")));
-    }
-    if first
-        .is_some_and(|record| memchr(b'\r', record).is_some() && memchr(quote, record).is_none())
-    {
+    // Such line endings also make the record malformed if they follow a closing quote.
+    if first.is_some_and(|record| format.has_unquoted_return(record)) {
         return Err(bad(
             "has a carriage return in its header; if its lines end so, \
              convert them with `tr '\\r' '\\n'`"
                 .to_owned(),
         ));
+    }
+    if let Some(reason) = broken {
+        return Err(bad(format!("has a header that {reason}")));
     }
 
     Ok(())

@@ -1,6 +1,8 @@
 //! Splits a CSV record into cells.
 
-use crate::text::{RecordRejection, RecordSpan, SpecialBytes, SplittableFormat, TextFormat};
+use crate::text::{
+    Quoting, RecordRejection, RecordSpan, SpecialBytes, SplittableFormat, TextFormat,
+};
 use memchr::{memchr, memchr_iter};
 use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
@@ -12,7 +14,8 @@ const RETURN: &str = "has a carriage return outside of quotes";
 #[derive(Debug, Clone)]
 pub(crate) struct CsvFormat {
     delimiter: u8,
-    quote: u8,
+    /// `None` if cells are never quoted.
+    quoting: Option<Quoting>,
     /// Whether an empty cell without quotes is null.
     empty_is_null: bool,
     /// The other null markers. They only apply to unquoted cells.
@@ -28,10 +31,10 @@ pub(crate) struct CsvFormat {
 
 impl CsvFormat {
     /// The columns and the width are added later.
-    pub(crate) fn new(delimiter: u8, quote: u8, nulls: &[String]) -> Self {
+    pub(crate) fn new(delimiter: u8, quoting: Option<Quoting>, nulls: &[String]) -> Self {
         Self {
             delimiter,
-            quote,
+            quoting,
             empty_is_null: nulls.iter().any(String::is_empty),
             nulls: nulls
                 .iter()
@@ -65,9 +68,22 @@ impl CsvFormat {
     pub(crate) fn cell_values(&self, record: &[u8]) -> Vec<Vec<u8>> {
         let mut cell_values = Vec::new();
         self.split_quoted(record, 0, record.len(), |_, cell| {
-            cell_values.push(cell.value(record, self.quote).into_owned())
+            cell_values.push(cell.value(record, self.quote()).into_owned())
         });
         cell_values
+    }
+
+    /// Whether a record, which may be malformed, has a carriage return outside of quotes.
+    pub(crate) fn has_unquoted_return(&self, record: &[u8]) -> bool {
+        let returns = |bytes: &[u8]| memchr_iter(b'\r', bytes).count();
+
+        let mut quoted = 0;
+        self.split_quoted(record, 0, record.len(), |_, cell| {
+            if cell.kind() != CellKind::Bare {
+                quoted += returns(cell.bytes(record));
+            }
+        });
+        returns(record) > quoted
     }
 
     #[inline]
@@ -102,17 +118,21 @@ impl CsvFormat {
         let record = data.get(..end).unwrap_or(data);
         let (mut at, mut column) = (start, 0);
         loop {
-            let cell_end = if record.get(at) == Some(&self.quote) {
-                let (close, doubled) = self.find_closing_quote(record, at + 1);
+            let cell_end = if let Some(quoting) = self.quoting
+                && record.get(at) == Some(&quoting.quote)
+            {
+                let (close, has_escapes) = quoting
+                    .find_close(record, at + 1)
+                    .unwrap_or((record.len(), false));
                 let cell_end = (close + 1).min(end);
-                each(
-                    column,
-                    if doubled {
-                        CellSpan::new(CellKind::Doubled, at, cell_end)
-                    } else {
-                        CellSpan::new(CellKind::Quoted, at + 1, close)
-                    },
-                );
+                let cell = if !has_escapes {
+                    CellSpan::new(CellKind::Quoted, at + 1, close)
+                } else if quoting.escape == quoting.quote {
+                    CellSpan::new(CellKind::Doubled, at, cell_end)
+                } else {
+                    CellSpan::new(CellKind::Backslashed, at, cell_end)
+                };
+                each(column, cell);
                 cell_end
             } else {
                 let cell_end = memchr(self.delimiter, record.get(at..).unwrap_or_default())
@@ -127,20 +147,6 @@ impl CsvFormat {
             }
             at = cell_end + 1;
         }
-    }
-
-    /// The position of the closing quote, and whether there are doubled quotes before it.
-    fn find_closing_quote(&self, record: &[u8], from: usize) -> (usize, bool) {
-        let (mut at, mut doubled) = (from, false);
-        while let Some(hit) = memchr(self.quote, record.get(at..).unwrap_or_default()) {
-            let hit = at + hit;
-            if record.get(hit + 1) != Some(&self.quote) {
-                return (hit, doubled);
-            }
-            doubled = true;
-            at = hit + 2;
-        }
-        (record.len(), doubled)
     }
 }
 
@@ -176,7 +182,7 @@ impl TextFormat for CsvFormat {
             }
         };
 
-        let found = if marks.quotes && memchr(self.quote, span.slice(data)).is_some() {
+        let found = if marks.quotes && memchr(self.quote(), span.slice(data)).is_some() {
             self.split_quoted(data, start, end, put)
         } else {
             let (mut at, mut column) = (start, 0);
@@ -204,13 +210,13 @@ impl TextFormat for CsvFormat {
     }
 
     fn quote(&self) -> u8 {
-        self.quote
+        self.quoting.map_or(b'"', |quoting| quoting.quote)
     }
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
         let mut cells = Vec::with_capacity(self.columns.len());
         self.split_quoted(record, 0, record.len(), |column, cell| {
-            let text = cell.text(record, self.quote);
+            let text = cell.text(record, self.quote());
             cells.push(RawCell {
                 column: self.columns.get(column).cloned().unwrap_or_default(),
                 text,

@@ -21,6 +21,7 @@ const CHUNK: usize = 256 * 1024;
 pub(crate) struct CsvEncoder {
     output: CompressedOutput,
     dialect: CsvDialect,
+    quote: u8,
     null: String,
     /// Whether a cell with this byte is quoted.
     is_special: [bool; 256],
@@ -45,11 +46,17 @@ impl CsvEncoder {
         dialect: CsvDialect,
         shape: &FileOptions,
         fields: &[FieldRef],
-    ) -> Self {
+    ) -> Result<Self, EncodeError> {
+        let quote = dialect.standard_quote().ok_or_else(|| {
+            EncodeError::Unsupported(
+                "Runi only reads CSV with `quote=none` or `escape=`".to_owned(),
+            )
+        })?;
+
         let charset = shape.encoding.as_deref().map(Charset::new);
         let decimal_comma = shape.notation.decimal_comma;
         let null = dialect.nulls.first().cloned().unwrap_or_default();
-        let special = [dialect.delimiter, dialect.quote, b'\n', b'\r'];
+        let special = [dialect.delimiter, quote, b'\n', b'\r'];
         let is_special =
             std::array::from_fn(|byte| special.iter().any(|special| usize::from(*special) == byte));
         let plain_is_bare = !decimal_comma
@@ -57,9 +64,10 @@ impl CsvEncoder {
             && !special.iter().any(|special| PLAIN.contains(special));
 
         let buffer = Vec::with_capacity(CHUNK * 2);
-        Self {
+        Ok(Self {
             output,
             dialect,
+            quote,
             null,
             is_special,
             plain_is_bare,
@@ -67,7 +75,7 @@ impl CsvEncoder {
             decimal_comma,
             fields: fields.to_vec(),
             buffer,
-        }
+        })
     }
 
     /// Writes the byte order mark and the header line, if the file has them.
@@ -116,7 +124,7 @@ impl CsvEncoder {
     }
 
     fn write_cell(&mut self, text: &[u8]) {
-        let quote = self.dialect.quote;
+        let quote = self.quote;
         let is_empty_line = text.is_empty() && self.fields.len() == 1;
         let reads_as_null = is_empty_line
             || text == self.null.as_bytes()

@@ -23,9 +23,32 @@ pub(crate) enum Framing {
     /// One record per line.
     Lines,
     /// Quoted cells may contain line ends.
-    Quoted { delimiter: u8, quote: u8 },
+    Quoted { delimiter: u8, quoting: Quoting },
     /// Length-prefixed values, as in [`crate::pgcopy`].
     Lengths,
+}
+
+/// The syntax of a quoted cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Quoting {
+    pub(crate) quote: u8,
+    /// A backslash, or the quote itself. A doubled quote is text in both cases.
+    pub(crate) escape: u8,
+}
+
+impl Quoting {
+    /// The position of the closing quote of a cell whose text starts at `from`, and whether there
+    /// are escapes or doubled quotes before it.
+    pub(crate) fn find_close(self, data: &[u8], from: usize) -> Option<(usize, bool)> {
+        let mut at = from;
+        loop {
+            let hit = at + memchr2(self.quote, self.escape, data.get(at..)?)?;
+            if data.get(hit) == Some(&self.quote) && data.get(hit + 1) != Some(&self.quote) {
+                return Some((hit, at > from));
+            }
+            at = hit + 2;
+        }
+    }
 }
 
 /// The position of a record, without its line end.
@@ -177,12 +200,12 @@ impl Framer {
         }
 
         match self.framing {
-            Framing::Quoted { delimiter, quote }
-                if memchr(quote, data.get(start..).unwrap_or_default()).is_some() =>
+            Framing::Quoted { delimiter, quoting }
+                if memchr(quoting.quote, data.get(start..).unwrap_or_default()).is_some() =>
             {
                 framed.quotes = true;
                 let first = start;
-                start = self.quoted(data, start, eof, delimiter, quote, &mut framed);
+                start = self.quoted(data, start, eof, delimiter, quoting, &mut framed);
                 framed.lines +=
                     memchr_iter(b'\n', data.get(first..start).unwrap_or_default()).count() as u64;
             }
@@ -224,7 +247,7 @@ impl Framer {
         from: usize,
         eof: bool,
         delimiter: u8,
-        quote: u8,
+        quoting: Quoting,
         framed: &mut FramedRecords,
     ) -> usize {
         let (mut start, mut at) = (from, from);
@@ -241,7 +264,7 @@ impl Framer {
             }
         };
 
-        while let Some(hit) = memchr2(quote, b'\n', data.get(at..).unwrap_or_default()) {
+        while let Some(hit) = memchr2(quoting.quote, b'\n', data.get(at..).unwrap_or_default()) {
             let hit = at + hit;
             if data.get(hit) == Some(&b'\n') {
                 framed.push(data, start, hit);
@@ -267,7 +290,7 @@ impl Framer {
                 data.get(..limit).unwrap_or(data),
                 hit + 1,
                 delimiter,
-                quote,
+                quoting,
                 complete,
             );
             let scanned = closed.as_ref().map_or(limit, |closed| closed.at);
@@ -348,34 +371,27 @@ fn closing(
     data: &[u8],
     from: usize,
     delimiter: u8,
-    quote: u8,
+    quoting: Quoting,
     complete: bool,
 ) -> Option<ClosingQuote> {
-    let mut at = from;
-    loop {
-        let hit = at + memchr(quote, data.get(at..)?)?;
-        let mut rest = data.get(hit + 1..).unwrap_or_default();
-        if rest.first() == Some(&quote) {
-            at = hit + 2;
-            continue;
-        }
-        if rest.first() == Some(&delimiter) {
-            return Some(ClosingQuote {
-                at: hit,
-                ends_cell: true,
-            });
-        }
+    let (at, _) = quoting.find_close(data, from)?;
+    let mut rest = data.get(at + 1..).unwrap_or_default();
+    if rest.first() == Some(&delimiter) {
+        return Some(ClosingQuote {
+            at,
+            ends_cell: true,
+        });
+    }
 
-        while let Some(after) = rest.strip_prefix(b"\r") {
-            rest = after;
-        }
-        return match rest.first() {
-            None if !complete => None,
-            next => Some(ClosingQuote {
-                at: hit,
-                ends_cell: next.is_none_or(|next| *next == b'\n'),
-            }),
-        };
+    while let Some(after) = rest.strip_prefix(b"\r") {
+        rest = after;
+    }
+    match rest.first() {
+        None if !complete => None,
+        next => Some(ClosingQuote {
+            at,
+            ends_cell: next.is_none_or(|next| *next == b'\n'),
+        }),
     }
 }
 
@@ -385,7 +401,10 @@ mod tests {
 
     const CSV: Framing = Framing::Quoted {
         delimiter: b',',
-        quote: b'"',
+        quoting: Quoting {
+            quote: b'"',
+            escape: b'"',
+        },
     };
 
     fn records(text: &str, framing: Framing) -> (Vec<&str>, Vec<(usize, &'static str)>, u64) {

@@ -9,8 +9,8 @@ mod input;
 mod lines;
 mod splits;
 
-pub(crate) use frame::Framing;
 pub use frame::RecordSpan;
+pub(crate) use frame::{Framing, Quoting};
 #[cfg(feature = "xlsx")]
 pub(crate) use input::read_decompressed;
 pub use input::{decompressed, open_converted};

@@ -286,6 +286,14 @@ fn columns_that_cannot_be_matched_may_contain_any_value() {
             "type=csv, path=\"out/r.csv\", quote=\"~\"",
         ),
         (
+            "type=csv, path=\"out/r.csv\"",
+            "type=csv, path=\"out/r.csv\", quote=none",
+        ),
+        (
+            "type=csv, path=\"out/r.csv\"",
+            r#"type=csv, path="out/r.csv", escape="\\""#,
+        ),
+        (
             "type=json, path=\"out/r.jsonl\"",
             "type=csv, path=\"out/r.jsonl\", header=false, quote=\"~\"",
         ),

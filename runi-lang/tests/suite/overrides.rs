@@ -83,6 +83,9 @@ fn an_override_of_a_source_equals_its_argument() {
         (", since=day", "lookback", "2d"),
         ("", "delimiter", ";"),
         ("", "quote", "'"),
+        ("", "quote", "none"),
+        ("", "quote", ""),
+        ("", "escape", r"\\"),
         ("", "header", "false"),
         ("", "nulls", "NA"),
         ("", "compression", "gzip"),
@@ -109,6 +112,23 @@ fn an_override_is_checked_like_its_argument() {
 
         let is_rejected = codes(&report).iter().any(|code| code.contains(":E"));
         assert!(is_rejected, "{setting}");
+    }
+}
+
+#[test]
+fn unsupported_quoting_is_rejected() {
+    for (source, sink) in [
+        (r#", escape="x""#, ""),
+        (r#", quote=none, escape="\\""#, ""),
+        (r#", delimiter="\\", escape="\\""#, ""),
+        ("", ", quote=none"),
+        ("", r#", escape="\\""#),
+    ] {
+        let lines = format!(
+            "  @source({SOURCE}{source}) as src\n  @sink(type=csv, path=\"out/dst.csv\"{sink})\n"
+        );
+        let (_, report) = check_lines(&lines, "");
+        assert_errors(&report, &["E0112"], &lines);
     }
 }
 

@@ -36,6 +36,7 @@ const OTHER_TYPES: &[ConnectorType] = &[
             ("delimiter", Some(",")),
             ("header", Some("true")),
             ("quote", Some("\"")),
+            ("escape", None),
             ("nulls", Some("")),
             ("compression", Some("auto")),
         ],

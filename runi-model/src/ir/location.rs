@@ -84,10 +84,22 @@ pub struct CsvDialect {
     pub delimiter: u8,
     /// Whether the first record contains the column names.
     pub header: bool,
-    pub quote: u8,
+    /// `None` if cells are never quoted. Only a source can be without a quote.
+    pub quote: Option<u8>,
+    /// Whether a backslash escapes a quote or a backslash in a quoted cell. Only for sources.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backslash_escapes: bool,
     /// Unquoted cells that mean null.
     pub nulls: Vec<String>,
     pub compression: Compression,
+}
+
+impl CsvDialect {
+    /// The quote, if cells are quoted as in RFC 4180, which is the only style that Runi writes.
+    #[must_use]
+    pub fn standard_quote(&self) -> Option<u8> {
+        self.quote.filter(|_| !self.backslash_escapes)
+    }
 }
 
 impl Default for CsvDialect {
@@ -96,7 +108,8 @@ impl Default for CsvDialect {
         Self {
             delimiter: b',',
             header: true,
-            quote: b'"',
+            quote: Some(b'"'),
+            backslash_escapes: false,
             nulls: vec![String::new()],
             compression: Compression::Auto,
         }
@@ -389,10 +402,13 @@ impl StorageFormat {
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         match self {
-            Self::Csv(csv) => RecordFormat::Csv {
-                header: csv.header,
-                delimiter: csv.delimiter,
-                quote: csv.quote,
+            Self::Csv(csv) => match csv.standard_quote() {
+                Some(quote) => RecordFormat::Csv {
+                    header: csv.header,
+                    delimiter: csv.delimiter,
+                    quote,
+                },
+                None => RecordFormat::Shaped(ColumnLayout::of_csv(csv)),
             },
             Self::FixedWidth(format) => RecordFormat::Shaped(ColumnLayout::of_fixed_width(format)),
             Self::Spreadsheet(sheet) => RecordFormat::Shaped(ColumnLayout::of_sheet(sheet)),

@@ -196,6 +196,15 @@ fn hash(value: &impl Serialize) -> u64 {
 }
 
 impl ColumnLayout {
+    pub(super) fn of_csv(csv: &super::CsvDialect) -> Self {
+        Self {
+            kind: LayoutKind::Csv,
+            has_names: csv.header,
+            part: None,
+            settings: hash(&(csv.delimiter, csv.quote, csv.backslash_escapes)),
+        }
+    }
+
     pub(super) fn of_sheet(sheet: &super::SheetOptions) -> Self {
         let part = sheet
             .name
@@ -245,7 +254,9 @@ impl ColumnLayout {
 impl std::fmt::Display for ColumnLayout {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self.kind {
-            LayoutKind::Csv => "CSV with its own `encoding=`, `skip=` or `decimal_separator=`",
+            LayoutKind::Csv => {
+                "CSV with its own `encoding=`, `skip=`, `decimal_separator=`, `quote=` or `escape=`"
+            }
             LayoutKind::Json => "JSON with its own `root=` or `encoding=`",
             LayoutKind::FixedWidth => "fixed-width text with its own columns",
             LayoutKind::Spreadsheet => "a spreadsheet with its own `sheet=`, `range=` or `header=`",

@@ -328,7 +328,7 @@ def test_everyday(runi, tmp_path):
         f'{tables[path]}; insert into runi_data."{path}" values {rows};'
         for path, rows in filled.items()
     )
-    assert postgres.run(f"create schema runi_data; {fill}").returncode == 0
+    assert postgres.run(fill).returncode == 0
     compare(workspace, databases, inputs=filled)
     shutil.copy(tmp_path / "later/stock.csv", tmp_path / "data/stock.csv")
     compare(workspace, databases, only=["merge", "sums"], inputs=filled)

@@ -195,7 +195,7 @@ fn csv_distinguishes_null_from_an_empty_string() {
         "t.csv",
         StorageFormat::Csv(CsvDialect {
             delimiter: b'|',
-            quote: b'\'',
+            quote: Some(b'\''),
             nulls: vec!["NA".to_owned(), String::new()],
             ..CsvDialect::default()
         }),

@@ -247,6 +247,60 @@ fn malformed_records_do_not_affect_other_records() {
     }
 }
 
+/// Asserts the rows of a file without malformed records, for several sizes of the pieces.
+#[track_caller]
+fn assert_dialect_reads(dialect: CsvDialect, text: &str, expected: &[[&str; 2]]) {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("x.csv"), text).unwrap();
+    let location = DataLocation::new("x.csv", StorageFormat::Csv(dialect));
+    let expected: Vec<_> = expected.iter().map(|row| some(row)).collect();
+
+    for chunk_bytes in (1..20).chain([1000]) {
+        let all = read(home.path(), &location, None, tiny(chunk_bytes));
+        assert_eq!(all.rows, expected, "{chunk_bytes}");
+        assert_eq!(all.malformed.len(), 0, "{chunk_bytes}");
+    }
+}
+
+#[test]
+fn quotes_are_text_if_quoting_is_off() {
+    assert_dialect_reads(
+        CsvDialect {
+            delimiter: b'\t',
+            quote: None,
+            ..CsvDialect::default()
+        },
+        "\"a\tb\n1\t\"Heroes\n2\t\"\"\n3\tpipe 12\"\n",
+        &[["1", "\"Heroes"], ["2", "\"\""], ["3", "pipe 12\""]],
+    );
+}
+
+#[test]
+fn a_backslash_escapes_quotes_and_backslashes_in_quoted_cells() {
+    let text = r#""a\"",b
+1,"say \"hi\""
+"C:\\dir\\","\\\""
+3,"p\"
+4,q"
+"\",","a""b"
+"C:\dir",bare\\
+"#;
+    assert_dialect_reads(
+        CsvDialect {
+            backslash_escapes: true,
+            ..CsvDialect::default()
+        },
+        text,
+        &[
+            ["1", r#"say "hi""#],
+            [r"C:\dir\", r#"\""#],
+            ["3", "p\"\n4,q"],
+            ["\",", "a\"b"],
+            [r"C:\dir", r"bare\\"],
+        ],
+    );
+}
+
 #[test]
 fn null_words_are_null_only_without_quotes() {
     let home = tempfile::tempdir().unwrap();
@@ -256,7 +310,8 @@ fn null_words_are_null_only_without_quotes() {
         StorageFormat::Csv(CsvDialect {
             delimiter: b'\t',
             header: false,
-            quote: b'\'',
+            quote: Some(b'\''),
+            backslash_escapes: false,
             nulls: vec!["NA".into()],
             compression: Compression::None,
         }),
@@ -610,6 +665,23 @@ fn carriage_returns_are_line_ends_or_malformed() {
     )
     .unwrap_err();
     assert!(failed.contains("carriage return in its header"), "{failed}");
+}
+
+#[test]
+fn quotes_do_not_hide_a_carriage_return_in_the_header() {
+    let home = tempfile::tempdir().unwrap();
+    for (text, is_rejected) in [
+        ("a,b\r1,\"x\ry\"\r2,z\r", true),
+        ("\"a\",\"b\"\r\"1\",\"x\"\r", true),
+        ("a,\"b\rc\"\r\n1,x\r\n", false),
+    ] {
+        std::fs::write(home.path().join("x.csv"), text).unwrap();
+
+        let result = try_read(home.path(), &csv_at("x.csv"), None, ReadOptions::default());
+
+        let has_hint = result.is_err_and(|error| error.contains("carriage return in its header"));
+        assert_eq!(has_hint, is_rejected, "{text:?}");
+    }
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn rows(text: &str, columns: &[String], location: &DataLocation) -> Vec<BTreeMap
     let mut reader = csv::ReaderBuilder::new();
     reader
         .delimiter(options.delimiter)
-        .quote(options.quote)
+        .quote(options.quote.unwrap())
         .has_headers(options.header);
     let records = reader
         .from_reader(text.as_bytes())

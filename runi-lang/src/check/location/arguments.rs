@@ -106,12 +106,14 @@ impl EndpointArguments<'_, '_> {
             "csv" => {
                 let path = self.path()?;
                 let delimiter = self.character("delimiter", b',');
-                let quote = self.character("quote", b'"');
+                let quote = self.quote();
+                let backslash_escapes = self.backslash_escapes(delimiter, quote);
                 let header = self.boolean("header", true);
                 let csv = CsvDialect {
                     delimiter,
                     header,
                     quote,
+                    backslash_escapes,
                     nulls: self.nulls(),
                     compression: self.compression(&path),
                 };
@@ -424,6 +426,53 @@ impl EndpointArguments<'_, '_> {
             || vec![String::new()],
             |value| value.text.split('|').map(str::to_owned).collect(),
         )
+    }
+
+    /// Reads `quote=`. `None` if it turns quoting off.
+    fn quote(&mut self) -> Option<u8> {
+        let value = self.values.get("quote").cloned();
+        let Some(off) = value.filter(|value| matches!(value.text.as_str(), "none" | "")) else {
+            return Some(self.character("quote", b'"'));
+        };
+
+        if self.kind == EndpointKind::Sink {
+            self.report(
+                off.span,
+                "a sink cannot turn quoting off".to_owned(),
+                "remove `quote=`; a sink only quotes the cells that need it",
+            );
+        }
+        None
+    }
+
+    /// Reads `escape=`, which is a backslash or, as by default, the quote itself.
+    fn backslash_escapes(&mut self, delimiter: u8, quote: Option<u8>) -> bool {
+        let Some(value) = self.values.get("escape").cloned() else {
+            return false;
+        };
+
+        let (message, help) = match (value.text.as_bytes(), quote) {
+            _ if self.kind == EndpointKind::Sink => (
+                "a sink has no argument `escape=`",
+                "remove it; a sink doubles the quotes in a cell",
+            ),
+            (_, None) => (
+                "`escape=` only applies to quoted cells, but quoting is off",
+                "remove `escape=` or `quote=`",
+            ),
+            ([escape], Some(quote)) if *escape == quote => return false,
+            (b"\\", _) if delimiter == b'\\' => (
+                "`escape=` must differ from the delimiter",
+                "remove `escape=`",
+            ),
+            (b"\\", _) => return true,
+            _ => (
+                "`escape=` must be a backslash or the quote character",
+                r#"write `escape="\\"`"#,
+            ),
+        };
+        self.report(value.span, message.to_owned(), help);
+        false
     }
 
     fn character(&mut self, key: &str, default: u8) -> u8 {
