@@ -218,10 +218,11 @@ fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
     );
     assert_eq!(files_with(&space, "out", "\"ann@"), [""; 0]);
     assert_eq!(files_with(&space, ".runi", "ann@"), [""; 0]);
-    assert_eq!(
-        space.json_lines(".runi/erasures.jsonl")[0]["id"],
-        done.json()["id"]
-    );
+    let records = space.json_lines(".runi/erasures.jsonl");
+    let statuses: Vec<_> = records.iter().map(|record| &record["status"]).collect();
+    assert_eq!(statuses, ["started", "finished"]);
+    assert!(records.iter().all(|it| it["id"] == done.json()["id"]));
+    assert_eq!(records[0]["found"]["out/lines.parquet"], 2);
     assert_eq!(space.leftovers(), [""; 0]);
 
     // Days can still run again, also one that has lost all of its rows.
@@ -245,6 +246,18 @@ fn only_the_data_subject_is_removed_under_masks_and_through_keys() {
         ])
         .exits(0);
     assert_eq!(column(&space, "out/orders", "amount"), ["21", "90"]);
+}
+
+#[test]
+fn nothing_is_erased_unless_the_start_is_recorded() {
+    let space = shop("");
+    std::fs::create_dir(space.path(".runi/erasures.jsonl")).unwrap();
+    let before = space.contents("out");
+
+    space
+        .runi(&["privacy", "erase", ANN, "--yes"])
+        .stderr_has(&["erasures.jsonl"]);
+    assert_eq!(space.contents("out"), before);
 }
 
 #[test]

@@ -31,12 +31,13 @@ mod subject;
 mod targets;
 
 pub use matcher::SubjectMatcher;
-pub use report::{ErasureReport, ErasureTargetKind, ErasureTargetReport};
+pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetReport};
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
 use matcher::MatchObservations;
+use report::{ErasureStart, append_record};
 use roles::{SUBJECT, SubjectRoles};
 use runi_io::connector::ErasureMatches;
 use runi_io::redaction::{HIDDEN, SourcePrivacy};
@@ -47,12 +48,15 @@ use runi_model::ir::{NodeKind, Pipeline, RowRoute};
 use runi_model::types::DataType;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::atomic::Ordering::Relaxed;
 use stores::ErasureStore;
 use subject::{DataSubject, KnownIdentifier, canonical_text};
 use targets::{ErasureTarget, targets};
 
 /// Identifies the data subject to erase. Deliberately not `Debug`, because it holds personal data.
 pub struct ErasureRequest {
+    /// The ID of the audit records. `None` generates one.
+    pub id: Option<String>,
     pub contract: String,
     pub field: String,
     pub value: String,
@@ -106,10 +110,12 @@ pub enum EraseError {
 
 /// Erases a data subject from the outputs of `pipelines`, which must be in dependency order.
 ///
+/// The start is recorded before the first deletion. The caller records the report.
+///
 /// # Errors
 ///
-/// If the request is invalid or ambiguous, or the erasure is interrupted. An unreachable target is
-/// not an error; it is listed in the report.
+/// If the request is invalid or ambiguous, the search is interrupted, or the start cannot be
+/// recorded. An unreachable target or a later interruption is not an error; it is in the report.
 pub fn erase(
     pipelines: &[Pipeline],
     request: &ErasureRequest,
@@ -151,41 +157,27 @@ pub fn erase(
         erasure.check_one_person(&targets, &searches)?;
     }
 
-    let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
-    let mut order: Vec<_> = targets.iter_mut().zip(searches).collect();
-    let depth = |target: &ErasureTarget<'_>| {
-        target
-            .identifiers()
-            .iter()
-            .filter_map(|at| roles.identifiers.get(*at))
-            .map(|known| known.depth)
-            .min()
-    };
-    order.sort_by_key(|(target, _)| (target.identifiers().len() > 1, Reverse(depth(target))));
-
-    let mut waits_for: Option<String> = None;
-    for (target, search) in order {
-        let done = search.and_then(|(found, observations)| {
-            erasure.describe(target, found, &observations, has_rows);
-            erasure.remove(target, waits_for.as_deref())
-        });
-        match done {
-            Ok(()) => {}
-            Err(EngineError::Interrupted) => return Err(EngineError::Interrupted.into()),
-            Err(error) => {
-                target
-                    .report
-                    .problems
-                    .push(erasure.redact_value(&format!("{}: {error}", error.code())));
-                if target.report.kind != ErasureTargetKind::Source
-                    && depth(target) > Some(0)
-                    && !request.keeps_going
-                {
-                    waits_for.get_or_insert_with(|| target.report.path.clone());
-                }
-            }
-        }
+    let id = request
+        .id
+        .clone()
+        .unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
+    let subject = format!("{}.{}", contract.name, field.name);
+    let environment = pipelines
+        .first()
+        .map(|pipeline| pipeline.environment.clone())
+        .unwrap_or_default();
+    if !request.is_preview {
+        let start = ErasureStart {
+            id: &id,
+            status: ErasureStatus::Started,
+            started_at: &started_at,
+            subject: &subject,
+            environment: &environment,
+            found: rows_to_remove(&targets, &searches),
+        };
+        append_record(&options.root, &start)?;
     }
+    let status = erasure.remove_all(&mut targets, searches);
 
     let is_empty = |target: &ErasureTarget<'_>| {
         target.report.found == ErasureMatches::default() && target.report.problems.is_empty()
@@ -204,13 +196,11 @@ pub fn erase(
         .filter(|(at, _)| erasure.data_subject.values(*at).next().is_some());
 
     Ok(ErasureReport {
-        id: uuid::Uuid::now_v7().to_string(),
+        id,
+        status,
         started_at,
-        subject: format!("{}.{}", contract.name, field.name),
-        environment: pipelines
-            .first()
-            .map(|pipeline| pipeline.environment.clone())
-            .unwrap_or_default(),
+        subject,
+        environment,
         is_preview: request.is_preview,
         keys: keys
             .map(|(_, identifier)| identifier.name.clone())
@@ -219,6 +209,23 @@ pub fn erase(
         not_searched: not_searched(pipelines, &targets),
         locations: targets.into_iter().map(|target| target.report).collect(),
     })
+}
+
+/// Counts the subject's rows by path, except in sources.
+fn rows_to_remove<'a>(
+    targets: &'a [ErasureTarget<'_>],
+    searches: &[ErasureSearch],
+) -> BTreeMap<&'a str, u64> {
+    let mut rows = BTreeMap::new();
+    for (target, search) in targets.iter().zip(searches) {
+        if target.report.kind != ErasureTargetKind::Source
+            && let Ok((found, _)) = search
+            && found.own() > 0
+        {
+            *rows.entry(target.report.path.as_str()).or_insert(0) += found.own();
+        }
+    }
+    rows
 }
 
 /// Removes the temporary files of killed cluster runs, and reports those that remain.
@@ -642,6 +649,52 @@ impl Erasure<'_> {
         problems
     }
 
+    /// Deletes the subject's rows from all targets, and adds the results to their reports.
+    fn remove_all(
+        &self,
+        targets: &mut [ErasureTarget<'_>],
+        searches: Vec<ErasureSearch>,
+    ) -> ErasureStatus {
+        let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
+        let mut order: Vec<_> = targets.iter_mut().zip(searches).collect();
+        let depth = |target: &ErasureTarget<'_>| {
+            target
+                .identifiers()
+                .iter()
+                .filter_map(|at| self.data_subject.identifiers.get(*at))
+                .map(|known| known.depth)
+                .min()
+        };
+        order.sort_by_key(|(target, _)| (target.identifiers().len() > 1, Reverse(depth(target))));
+
+        let mut status = ErasureStatus::Finished;
+        let mut waits_for: Option<String> = None;
+        for (target, search) in order {
+            let done = search.and_then(|(found, observations)| {
+                self.describe(target, found, &observations, has_rows);
+                self.remove(target, waits_for.as_deref())
+            });
+            let problem = match done {
+                Ok(()) => continue,
+                // The remaining targets are still described, but `remove` no longer changes them.
+                Err(EngineError::Interrupted) => {
+                    status = ErasureStatus::Interrupted;
+                    "interrupted before all rows were removed and counted; erase again".to_owned()
+                }
+                Err(error) => self.redact_value(&format!("{}: {error}", error.code())),
+            };
+
+            target.report.problems.push(problem);
+            if target.report.kind != ErasureTargetKind::Source
+                && depth(target) > Some(0)
+                && !self.request.keeps_going
+            {
+                waits_for.get_or_insert_with(|| target.report.path.clone());
+            }
+        }
+        status
+    }
+
     /// Deletes the subject's rows from a target. `waits_for` names an unreachable target that can
     /// only be searched by the subject's keys.
     fn remove(
@@ -657,6 +710,9 @@ impl Erasure<'_> {
             || !may_have
         {
             return Ok(());
+        }
+        if !self.request.is_preview && self.options.interrupt.load(Relaxed) {
+            return Err(EngineError::Interrupted);
         }
 
         if let Some(other) =

@@ -3,17 +3,42 @@
 use crate::error::EngineError;
 use runi_io::connector::ErasureMatches;
 use serde::Serialize;
-use std::io::Write;
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 /// The erasure audit log, in `.runi`.
 const LOG: &str = "erasures.jsonl";
+
+/// How far an erasure had come when a record was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErasureStatus {
+    Started,
+    Interrupted,
+    /// Every target was tried. [`ErasureReport::is_complete`] tells whether data may remain.
+    Finished,
+}
+
+/// The audit record that precedes the first deletion, so that a killed erasure leaves a trace.
+#[derive(Serialize)]
+pub(super) struct ErasureStart<'a> {
+    pub id: &'a str,
+    pub status: ErasureStatus,
+    pub started_at: &'a str,
+    pub subject: &'a str,
+    pub environment: &'a str,
+    /// The number of the subject's rows in each output and quarantine, including old ones.
+    pub found: BTreeMap<&'a str, u64>,
+}
 
 /// The audit record of one erasure.
 #[derive(Debug, Serialize)]
 pub struct ErasureReport {
     /// A UUIDv7.
     pub id: String,
+    pub status: ErasureStatus,
     /// RFC 3339, UTC.
     pub started_at: String,
     /// `Contract.field`.
@@ -84,18 +109,37 @@ impl ErasureReport {
     /// # Errors
     /// When the file cannot be written.
     pub fn record(&self, root: &Path) -> Result<(), EngineError> {
-        let path = runi_state::writable_path(root, LOG)?;
-        let line = serde_json::to_string(self)
-            .map_err(EngineError::context("cannot record the erasure"))?
-            + "\n";
-        let file = std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&path);
-        file.and_then(|mut file| {
-            file.write_all(line.as_bytes())
-                .and_then(|()| file.sync_data())
-        })
-        .map_err(EngineError::io("write", &path))
+        append_record(root, self)
     }
+}
+
+/// Durably adds a record to `.runi/erasures.jsonl`.
+pub(super) fn append_record(root: &Path, record: &impl Serialize) -> Result<(), EngineError> {
+    let path = runi_state::writable_path(root, LOG)?;
+    let line =
+        serde_json::to_string(record).map_err(EngineError::context("cannot record the erasure"))?;
+    append_line(&path, line).map_err(EngineError::io("write", &path))
+}
+
+fn append_line(path: &Path, mut line: String) -> io::Result<()> {
+    let mut file = OpenOptions::new()
+        .create(true)
+        .read(true)
+        .append(true)
+        .open(path)?;
+
+    // A full disk can leave half a line, which must not swallow this one.
+    if file.metadata()?.len() > 0 {
+        let mut last = [0_u8];
+        file.seek(SeekFrom::End(-1))?;
+        file.read_exact(&mut last)?;
+        if last != *b"\n" {
+            line.insert(0, '\n');
+        }
+    }
+
+    line.push('\n');
+    file.write_all(line.as_bytes())?;
+    file.sync_data()?;
+    path.parent().map_or(Ok(()), runi_io::path::sync_directory)
 }

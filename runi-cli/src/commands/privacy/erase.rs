@@ -8,9 +8,12 @@ use crate::render::text::plural;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::v1::{Erasure, StartJobRequest};
-use runi_engine::erase::{EraseError, ErasureReport, ErasureRequest, ErasureTargetKind, erase};
+use runi_engine::erase::{
+    EraseError, ErasureReport, ErasureRequest, ErasureStatus, ErasureTargetKind, erase,
+};
 use runi_io::connector::ErasureMatches;
 use runi_lang::workspace::Workspace;
+use runi_model::diagnostics::run::INTERRUPTED;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
 use runi_model::slice_report::JobReport;
@@ -95,7 +98,6 @@ pub(crate) fn run_job(
     context: &JobContext<'_>,
     job_report: &mut JobReport,
 ) -> Result<Exit, CommandError> {
-    let shell = context.shell;
     // Validate again, since API clients bypass the argument parser.
     check_value(&erasure.value)?;
 
@@ -119,6 +121,7 @@ pub(crate) fn run_job(
     }
 
     let request = ErasureRequest {
+        id: context.job.map(|job| job.id.clone()),
         contract: erasure.contract.clone(),
         field: erasure.field.clone(),
         value: erasure.value.clone(),
@@ -137,42 +140,85 @@ pub(crate) fn run_job(
     let options = context.run_options(&workspace, &pipelines, access)?;
     let mut report = erase(&pipelines, &request, &options).map_err(erase_error)?;
     add_unsearched(&mut report, &workspace, &request, context);
-    if context.format == DataFormat::Json {
-        shell.print_json(&report)?
-    } else {
-        shell.print(&to_text(&report))
-    }
 
-    let removed = plural(
+    // A failure to record the report must not keep it from being printed, or the other way around.
+    let recorded = if erasure.yes {
+        report.record(&options.root)
+    } else {
+        Ok(())
+    };
+    print_report(&report, context)?;
+    job_report.outcome = outcome(&report);
+    recorded?;
+
+    conclude(&report, context)
+}
+
+fn print_report(report: &ErasureReport, context: &JobContext<'_>) -> Result<(), CommandError> {
+    if context.format == DataFormat::Json {
+        return context.shell.print_json(report);
+    }
+    context.shell.print(&to_text(report));
+    Ok(())
+}
+
+fn removed_rows(report: &ErasureReport) -> String {
+    plural(
         report.locations.iter().map(|target| target.removed).sum(),
         "row",
-    );
+    )
+}
+
+/// The summary for the audit log of a cluster.
+fn outcome(report: &ErasureReport) -> String {
+    if report.is_preview {
+        return format!("searched by `{}`", report.subject);
+    }
+
+    let prefix = if report.status == ErasureStatus::Interrupted {
+        "interrupted; "
+    } else {
+        ""
+    };
     let incomplete = report
         .locations
         .iter()
         .filter(|target| !target.problems.is_empty())
         .count()
         + report.not_reached.len();
-    job_report.outcome = match erasure.yes {
-        true => format!(
-            "removed {removed} by `{}`; locations where data may remain: {incomplete}",
-            report.subject
-        ),
-        false => format!("searched by `{}`", report.subject),
-    };
+    format!(
+        "{prefix}removed {} by `{}`; locations where data may remain: {incomplete}",
+        removed_rows(report),
+        report.subject
+    )
+}
 
-    if erasure.yes {
-        report.record(&options.root)?;
-        let log = if context.job.is_some() {
-            "the audit log"
-        } else {
-            "`.runi/erasures.jsonl`"
-        };
-        shell.status(
-            StatusTone::Good,
-            "Erased",
-            &format!("{removed}; {log} has the record {}", report.id),
-        );
+/// Prints the closing messages, and chooses the exit code.
+fn conclude(report: &ErasureReport, context: &JobContext<'_>) -> Result<Exit, CommandError> {
+    let shell = context.shell;
+    let log = if context.job.is_some() {
+        "the audit log"
+    } else {
+        "`.runi/erasures.jsonl`"
+    };
+    let summary = format!(
+        "{}; {log} has the record {}",
+        removed_rows(report),
+        report.id
+    );
+
+    if report.status == ErasureStatus::Interrupted {
+        let message = format!("interrupted after erasing at least {summary}");
+        let error = CommandError::new(Exit::Interrupted, message)
+            .hint("run the command again to erase the remaining rows")
+            .explained(INTERRUPTED.id);
+        // A job keeps its outcome only if the error is already reported.
+        shell.error(&error);
+        return Err(CommandError::reported(Exit::Interrupted));
+    }
+
+    if !report.is_preview {
+        shell.status(StatusTone::Good, "Erased", &summary);
     } else if report
         .locations
         .iter()
@@ -333,7 +379,6 @@ fn add_unsearched(
     }
 
     if let Some(job) = context.job {
-        report.id.clone_from(&job.id);
         report.not_reached.extend_from_slice(&job.not_reached);
         if !job.unnotified_downstream.is_empty() {
             let readers = quoted_list(&job.unnotified_downstream);

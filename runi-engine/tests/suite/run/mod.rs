@@ -11,6 +11,7 @@ mod datasets;
 mod deletion_vectors;
 mod digests;
 mod distributed;
+mod erasures;
 mod faults;
 mod floats;
 mod freshness;
