@@ -176,7 +176,8 @@ fn a_mask_key_of_another_user_is_rejected() {
         ]);
     }
     fs::remove_file(space.path(key)).unwrap();
-    space.runi(&["run"]).exits(0);
+    space.runi(&["run"]).exits(1).stderr_has(&["E0840"]);
+    space.runi(&["run", "--full-refresh", "--yes"]).exits(0);
     assert_ne!(space.text(key), made);
 }
 

@@ -11,6 +11,7 @@ use super::RunOptions;
 use super::context::RunContext;
 use super::datasets::{Datasets, can_reread};
 use super::identity::input_path;
+use super::later_files::{check_later_files, plan_rereads};
 use super::ordered_feeds::{ordered_sinks, overrides_order, ranks_rows};
 use super::since::{
     IncrementalSource, NewRowFilter, OTHER_PARTS, OldRecords, ReadInputs, Redelivery, SinkKinds,
@@ -23,7 +24,9 @@ use chrono::{DateTime, Utc};
 use runi_io::dataset::StoredCheckpoint;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
-use runi_io::source::{ColumnComparison, ReadBefore, ReadFiles, RewritePolicy, TableVersion};
+use runi_io::source::{
+    ColumnComparison, ReadBefore, ReadFiles, ReadOptions, RewritePolicy, SourceSpec, TableVersion,
+};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::quoted_list;
 use runi_model::diagnostics::run::{REFRESH_INPUT_MISSING, STATE_DIVERGED};
@@ -357,7 +360,9 @@ impl ResumePoint {
 
     /// Whether the run may deliver rows that earlier runs have delivered, for whatever reason.
     pub(super) fn redelivers(&self) -> bool {
-        self.reread.is_some() || self.sources.values().any(IncrementalSource::redelivers)
+        self.reread.is_some()
+            || self.sources.values().any(IncrementalSource::redelivers)
+            || self.read.later_files().values().any(|it| it.reread > 0)
     }
 
     /// Fails if a run that starts over has not found all files again.
@@ -415,16 +420,19 @@ impl ResumePoint {
     /// versions of updated rows, which may outrank the current ones in a merge with `order=`.
     ///
     /// A replica would even replace newer rows, so its rows must have come from the same table.
+    ///
+    /// Without `deleted=`, a delete fails a run that continues the feed, so it must fail this one too.
     fn check_deletes(
         &self,
         pipeline: &Pipeline,
-        datasets: &Datasets,
+        context: &RunContext,
         added: &ReadInputs,
     ) -> Result<(), EngineError> {
         if self.accepts_gaps {
             return Ok(());
         }
 
+        let datasets = &context.datasets;
         let snapshots = pipeline
             .sources()
             .filter(|(node, source)| source.only_new && self.read.version(&node.name).is_none());
@@ -436,7 +444,7 @@ impl ResumePoint {
                 let needs_changes = source.location.shape.deleted.is_some()
                     || is_feed && ranks_rows(pipeline, datasets, sink, &node.name);
                 let overrides = is_feed && overrides_order(pipeline, datasets, sink, &node.name);
-                if !needs_changes && !overrides {
+                if !needs_changes && !is_feed {
                     continue;
                 }
 
@@ -456,9 +464,11 @@ impl ResumePoint {
                     earlier.is_empty() || !earlier.iter().all(|it| it.precedes(current))
                 });
 
-                if checkpoint.id == NO_CHECKPOINT
+                if (needs_changes || overrides) && checkpoint.id == NO_CHECKPOINT
                     || needs_changes && has_other_rows
                     || overrides && has_other_origin
+                    || !needs_changes
+                        && may_skip_deletes(context, &node.name, source, &earlier, current)?
                 {
                     let error =
                         skipped_deletes_error(pipeline, &node.name, sink, datasets, overrides);
@@ -530,6 +540,7 @@ impl ResumePoint {
                 scenario: pipeline.slug.clone(),
             },
         };
+        self.read.rereads_later_files = plan_rereads(pipeline, self.accepts_gaps);
         self.sources = sources;
         Ok(())
     }
@@ -583,7 +594,9 @@ impl ResumePoint {
         let added = self.added(pipeline, context, record)?;
         self.check_reread(pipeline, &added)?;
         self.check_refresh(pipeline, &added)?;
-        self.check_deletes(pipeline, &context.datasets, &added)?;
+        self.check_deletes(pipeline, context, &added)?;
+        let datasets = &context.datasets;
+        check_later_files(pipeline, datasets, &self.read, self.accepts_gaps, record)?;
 
         if let Some((ahead, missing)) = self
             .ahead
@@ -746,6 +759,43 @@ pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
     })
 }
 
+/// Whether a feed without `deleted=` may have lost rows since one of the `earlier` checkpoints of a
+/// table. A table that has never followed a Delta table has no deletes to miss.
+fn may_skip_deletes(
+    context: &RunContext,
+    name: &str,
+    source: &SourceNode,
+    earlier: &[&SourceCheckpoint],
+    current: Option<&SourceCheckpoint>,
+) -> Result<bool, EngineError> {
+    let continued = earlier
+        .iter()
+        .filter(|it| current.is_some_and(|current| it.precedes(current)))
+        .filter_map(|it| it.version)
+        .min_by_key(|read| read.version);
+    let Some(since) = continued else {
+        return Ok(earlier.iter().any(|it| it.version.is_some()));
+    };
+
+    let mut read = ReadBefore::default();
+    read.versions.insert(name.to_owned(), since);
+    read.only_merges = true;
+
+    let contract = source.contract.as_ref().map(|binding| &binding.contract);
+    let spec = SourceSpec {
+        read_before: Some(&read),
+        interrupt: &context.interrupt,
+        ..SourceSpec::of(name, &source.location, contract, &context.root)
+    };
+
+    // Opening a feed computes its net changes, which fails for a delete and for a gap in the log.
+    match context.connectors.read(&spec, &ReadOptions::default()) {
+        Ok(_) => Ok(false),
+        Err(StorageError::BadInput { .. }) => Ok(true),
+        Err(error) => Err(error.into()),
+    }
+}
+
 fn skipped_deletes_error(
     pipeline: &Pipeline,
     source: &str,
@@ -781,7 +831,7 @@ fn skipped_deletes_error(
 
     let why = format!(
         "source `{source}` has to be read from the start, which skips its deletes, so the table \
-         would keep existing rows that the source no longer has; nothing was changed. To keep \
+         may keep existing rows that the source no longer has; nothing was changed. To keep \
          them, run `runi run {slug} {flags}` once.{newer} To delete all rows of the table and \
          reload it, preview that with `runi run {slug} --full-refresh`{rename}"
     );

@@ -14,11 +14,12 @@ use crate::mask::MaskKeys;
 use crate::status::is_missing;
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
-    DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LoadId,
-    LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict, StateNotice, StepDatasets,
-    StoredCheckpoint, StoredColumn, StoredDataset, ValidationRecord,
+    DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint,
+    GeneratedKeys, LoadId, LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict,
+    StateNotice, StepDatasets, StoredCheckpoint, StoredColumn, StoredDataset, ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
+use runi_io::secret::SecretOrigin;
 use runi_io::sink::BatchIdentity;
 use runi_model::contract::Mask;
 use runi_model::interval::Interval;
@@ -148,6 +149,7 @@ pub(crate) fn dataset_spec_with_code(
         upstream_code: BTreeSet::new(),
         steps: step_datasets(pipeline, &StoredSources::default()),
         layout: layout(sink),
+        generated_keys: generated_keys(pipeline, options),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),
         is_quarantine: sink.route == RowRoute::Invalid,
         contract_key: contract_key
@@ -170,6 +172,16 @@ pub(crate) fn dataset_spec_with_code(
     }
 }
 
+fn generated_keys(pipeline: &Pipeline, options: &RunOptions) -> GeneratedKeys {
+    let is_generated =
+        |reference: &str| options.secrets.get(reference) == Some(&SecretOrigin::Generated);
+
+    GeneratedKeys {
+        hashes: pipeline.mask_key.as_deref().is_some_and(is_generated),
+        encryption: pipeline.encryption_key.as_deref().is_some_and(is_generated),
+    }
+}
+
 /// See [`DatasetSpec::steps`].
 fn step_datasets(pipeline: &Pipeline, sources: &StoredSources) -> Option<StepDatasets> {
     let mut steps = StepDatasets::default();
@@ -177,7 +189,7 @@ fn step_datasets(pipeline: &Pipeline, sources: &StoredSources) -> Option<StepDat
         let is_incremental = pipeline.interval.is_some() || source.reads_only_new();
         if source.is_materialized_step && is_incremental {
             let state = sources.states.get(&node.name)?.first()?;
-            steps.add(state, pipeline.bound_interval());
+            steps.add(state);
         }
     }
     Some(steps)
@@ -247,6 +259,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .filter(|_| !sink.location.format.is_table())
             .map(|column| column.name().to_owned())
             .collect(),
+        hash_key: None,
     }
 }
 
@@ -265,6 +278,11 @@ pub(super) fn layout_with_keys(sink: &SinkNode, keys: &MaskKeys) -> DatasetLayou
                 .map(|key| Fingerprint::of([key.id()])),
             _ => None,
         };
+    }
+
+    let is_hashed = |column: &SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
+    if sink.columns.iter().any(is_hashed) {
+        layout.hash_key = keys.hashes.as_ref().map(|key| key.fingerprint(None));
     }
     layout
 }
@@ -331,6 +349,8 @@ struct SinkDataset {
     has_rows: bool,
     /// See [`DatasetState::other_writers`].
     other_writers: Vec<String>,
+    /// Whether another tool has changed its rows, or [`DatasetState::has_outside_changes`].
+    has_outside_changes: bool,
     /// See [`StoredDataset::has_cleared_writer`].
     is_cleared: bool,
     /// The inputs of the last load, if the scenario builds on this output.
@@ -552,6 +572,12 @@ impl Datasets {
         let dataset = self.by_sink.get(&sink.name).into_iter();
         let ids = dataset.flat_map(|dataset| &dataset.other_writers);
         ids.map(|id| id.replace('\0', "/")).collect()
+    }
+
+    /// Whether a data sink has [outside changes](DatasetState::has_outside_changes).
+    pub(super) fn has_outside_changes(&self) -> bool {
+        let mut datasets = self.by_sink.values();
+        datasets.any(|dataset| dataset.has_outside_changes && !dataset.spec.is_quarantine)
     }
 
     /// Whether the table of a data sink may have rows of this scenario, which stay unless the run
@@ -795,11 +821,11 @@ impl SinkDataset {
         } else {
             overwritten_state(sink, &spec, options)
         };
-        let has_other_owner = spec.resolution == Resolution::Strict
+        let may_conflict = spec.resolution == Resolution::Strict
             && overwritten
                 .as_ref()
-                .is_some_and(|state| state.owner.workspace != spec.owner.workspace);
-        let stored = if builds_on_state || has_other_owner {
+                .is_some_and(|state| may_be_foreign(state, &spec));
+        let stored = if builds_on_state || may_conflict {
             let own_interval = spec.interval.as_ref().filter(|_| !is_read);
             let intervals = own_interval.map(std::slice::from_ref);
             load_dataset_for(&sink.dataset_location(), intervals, options)?
@@ -861,6 +887,8 @@ impl SinkDataset {
             can_load_empty: can_load_empty(pipeline, sink, &spec, &stored, options),
             dropped_columns: state.and_then(|it| dropped_columns_notice(sink, &spec, it, options)),
             other_writers: state.map(|it| it.other_writers(&spec)).unwrap_or_default(),
+            has_outside_changes: stored.integrity != RowIntegrity::Intact
+                || state.is_some_and(|it| it.has_outside_changes(&spec)),
             is_cleared: stored.has_cleared_writer(&spec),
             spec,
             tombstones: needs_tombstones.then(|| Arc::new(Mutex::new(reconciled.tombstones))),
@@ -1082,6 +1110,15 @@ fn overwritten_state(
         Ok(StoredState::Found(state)) => Some(*state),
         _ => None,
     }
+}
+
+/// Whether another workspace, or a run with another mask key, may have written the rows.
+fn may_be_foreign(state: &DatasetState, spec: &DatasetSpec) -> bool {
+    let key_conflict = state
+        .layout
+        .generated_key_conflict(&spec.layout, spec.generated_keys);
+
+    state.owner.workspace != spec.owner.workspace || key_conflict.is_some()
 }
 
 /// Whether reloading an interval deletes the valid rows that it has loaded before.

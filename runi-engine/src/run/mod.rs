@@ -31,6 +31,7 @@ mod identity;
 mod key_origin;
 mod key_versions;
 mod keys_first;
+mod later_files;
 mod layout;
 mod meter;
 mod open;

@@ -274,6 +274,9 @@ struct IntervalPath {
     template: DataLocation,
     /// The intervals that write the same path.
     writers: Vec<WriterIntervals>,
+    /// See [`WriterState::generations`](runi_io::dataset::WriterState::generations). Empty unless
+    /// the source is a materialized step of the same scenario.
+    generations: BTreeMap<Interval, Fingerprint>,
     /// The datasets that it reads under another path, such as one of their partitions.
     other_datasets: Vec<UpstreamDataset>,
     /// Whether the files of those datasets may lack loads that their states record.
@@ -358,7 +361,12 @@ impl<'a> ScenarioInputs<'a> {
             let lookup = ignore_denial(find_dataset(location, options), location, is_written);
             let dataset = self.dataset_or_unreadable(&name, lookup);
             let dataset = dataset.unwrap_or_default();
-            let path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
+            let mut path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
+            if source.is_materialized_step {
+                let writers = dataset.state.into_iter().flat_map(|state| state.writers);
+                path.generations = writers.flat_map(|(_, it)| it.generations).collect();
+            }
+
             let part = SourcePart::Path(Box::new(path));
             self.identify_source(location);
             self.by_interval.push(IntervalSource { name, part });
@@ -467,6 +475,10 @@ impl<'a> ScenarioInputs<'a> {
             if let SourcePart::Path(path) = &source.part {
                 // Without its files, an interval has no hash of their versions.
                 versions.may_be_foreign |= !path.is_only_loaded || version.edits == 0;
+
+                if let Some(generation) = path.generations.get(&interval) {
+                    versions.sources = mix(versions.sources, generation.to_bits());
+                }
             }
             versions.own_version = versions.own_version.combine(version, mix);
             versions.own.push(Input {
@@ -632,6 +644,7 @@ impl IntervalPath {
         Self {
             is_only_loaded,
             template: template.clone(),
+            generations: BTreeMap::new(),
             writers: WriterIntervals::of(dataset, |_| 0),
             other_datasets: other_datasets.collect(),
             has_lost_loads: others.iter().any(|(_, other)| {

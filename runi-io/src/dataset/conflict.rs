@@ -416,8 +416,9 @@ impl StateConflict {
                 format!("mask them with `runi table mask {scenario}`, or {refresh}")
             }
             Self::MaskKeyChanged { .. } => format!(
-                "a generated key exists only in one `.runi`, so name the earlier key in \
-                 `[env.NAME.secrets]`, or {refresh}"
+                "if that key is a cluster's, run the scenario there with `runi runs trigger \
+                 {scenario}`; otherwise, name the earlier key in `[env.NAME.secrets]`, because a \
+                 generated key exists only in one `.runi`; to replace the key, {refresh}"
             ),
             Self::StateLost if spec.can_reload() => {
                 format!("keep the rows and rebuild the state with {adopt}, or {refresh}")
@@ -511,6 +512,11 @@ impl StateConflict {
             Self::IntervalsOverlap => "replace by a column that differs between intervals, or \
                  add `allow_overlap=true` to the sink"
                 .to_owned(),
+            Self::SourcesReplaced { .. } if spec.steps.iter().any(|steps| !steps.is_empty()) => {
+                "a materialized step was rebuilt, and its sources may have purged rows: add \
+                 `--adopt` to keep the loaded intervals, or `--force` if the sources are complete"
+                    .to_owned()
+            }
             Self::SourcesReplaced { .. } => "add `--adopt` to keep the loaded intervals, choose a \
                  later `--start`, or add `--force` if the new sources are complete"
                 .to_owned(),
@@ -520,12 +526,6 @@ impl StateConflict {
             Self::WouldEmptyInterval { .. } => format!(
                 "keep the loaded intervals with {adopt}, or add `--force` to delete these rows"
             ),
-            Self::IntervalPurged { .. } if spec.reads_empty_step() => {
-                "if they have, add `--adopt` \
-                 to keep its rows; if the interval should be empty, add `--force`, or add \
-                 `allow_empty=true` to the sink"
-                    .to_owned()
-            }
             Self::IntervalPurged { .. } => "if they have, shorten `lookback=`; if the interval \
                  should be empty, add `--force`, or add `allow_empty=true` to the sink"
                 .to_owned(),

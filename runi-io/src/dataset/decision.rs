@@ -281,7 +281,6 @@ impl LoadComparison<'_> {
         // The versions of other sources do not show a change of the interval's input.
         let is_unchanged = self.has_same_inputs()
             || may_be_purged
-            || record.rows == 0 && spec.reads_empty_step()
             || previous.has_same_sources(record.code, record.sources()) == Some(false)
             || versions.is_some_and(|(old, new)| (old.loads, old.edits) == (new.loads, new.edits));
         // A scenario that reads its own output would count the rows of the interval twice.

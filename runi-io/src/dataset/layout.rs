@@ -21,6 +21,18 @@ pub struct DatasetLayout {
     /// The metadata columns of each file. Empty for a table, which adds and omits them as needed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub file_metadata: Vec<String>,
+    /// Identifies the key of the hashed and tokenized columns, whatever their categories are. `None`
+    /// if there are no such columns, or it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash_key: Option<Fingerprint>,
+}
+
+/// Which mask keys of a run were generated in its `.runi`, rather than provided by a user or a
+/// cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GeneratedKeys {
+    pub hashes: bool,
+    pub encryption: bool,
 }
 
 /// One column of a [`DatasetLayout`].
@@ -216,6 +228,35 @@ impl DatasetLayout {
             conflicts.push(StateConflict::MetadataColumnsChanged);
         }
         conflicts
+    }
+
+    /// The conflict of an overwrite that would replace another mask key with a `generated` one.
+    /// Providing a new key is a deliberate rotation, but each `.runi` generates its own unasked.
+    #[must_use]
+    pub fn generated_key_conflict(
+        &self,
+        planned: &Self,
+        generated: GeneratedKeys,
+    ) -> Option<StateConflict> {
+        let differ = |stored: Option<Fingerprint>, planned: Option<Fingerprint>| {
+            stored.zip(planned).is_some_and(|(old, new)| old != new)
+        };
+        let encryption_key = planned
+            .columns
+            .iter()
+            .find(|column| column.mask == Some(Mask::Encrypt))
+            .and_then(|column| column.mask_key);
+
+        let column = self.columns.iter().find(|column| match column.mask {
+            Some(Mask::Hash | Mask::Tokenise) => {
+                generated.hashes && differ(self.hash_key, planned.hash_key)
+            }
+            Some(Mask::Encrypt) => generated.encryption && differ(column.mask_key, encryption_key),
+            _ => false,
+        })?;
+        Some(StateConflict::MaskKeyChanged {
+            column: column.name.clone(),
+        })
     }
 
     /// Rows that are unique by a key are also unique by any wider one.

@@ -9,7 +9,7 @@ use runi_model::interval::Interval;
 use runi_model::zone::Zone;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -377,6 +377,11 @@ pub struct WriterState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) displaced: Option<(LoadId, LoadRecord)>,
     pub intervals: IntervalLoads,
+    /// For a materialized step, identifies the commit that created the file of each interval. A
+    /// reload keeps it only if it replaces that file, and so is checked for a purged source. To
+    /// readers, another generation is another [source](InputFingerprint::sources), not a correction.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub generations: BTreeMap<Interval, Fingerprint>,
     /// The intervals after which an earlier one was upserted, which may have replaced their rows.
     /// If the scenario reads its own output, any load of an earlier interval counts, because they
     /// were computed without it. A verification adds the intervals whose own table was modified.
@@ -509,6 +514,7 @@ impl WriterState {
             is_last_assumed: false,
             displaced: None,
             intervals: IntervalLoads::default(),
+            generations: BTreeMap::new(),
             needs_reload: BTreeSet::new(),
             needs_repair: false,
             zone: None,
@@ -537,6 +543,7 @@ impl WriterState {
         self.is_last_assumed = false;
         self.displaced = None;
         self.intervals.clear();
+        self.generations.clear();
         self.needs_reload.clear();
         self.needs_repair = false;
         self.checkpoint = None;

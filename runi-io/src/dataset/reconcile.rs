@@ -9,6 +9,7 @@
 //! | The target was restored. | forgets the loads, or `Diverged` if that is unsafe | keeps the checkpoint and the last batch |
 //! | Such a checkpoint may skip lost rows. | `CheckpointInDoubt` | the same, unless `--accept-gaps` keeps it |
 //! | A key, its types or a mask differs. | the conflicts of the layout | accepts all but a narrower key |
+//! | A generated mask key would overwrite the values of another. | `MaskKeyChanged` | overwrites them |
 //! | The metadata columns of files differ. | `MetadataColumnsChanged` | keeps the files |
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
 //! | A reload would undo an erasure. | `ErasureUndone` | forgets the erasure |
@@ -242,6 +243,9 @@ impl StoredDataset {
                 let key = spec.layout.key.clone();
                 conflicts.push(StateConflict::KeyAdded { key });
             }
+        } else if self.has_rows && !spec.is_quarantine {
+            let generated = spec.generated_keys;
+            conflicts.extend(state.layout.generated_key_conflict(&spec.layout, generated));
         }
 
         if baseline.doubts_loads(writer, spec) {

@@ -64,6 +64,17 @@ impl DatasetState {
             .collect()
     }
 
+    /// Whether an erasure, a replay or another writer has changed the rows. Loading old input again
+    /// could undo that.
+    #[must_use]
+    pub fn has_outside_changes(&self, spec: &DatasetSpec) -> bool {
+        let mut writers = self.writers.values();
+
+        self.erasure.is_some()
+            || writers.any(|writer| writer.last_ad_hoc_load.is_some())
+            || !self.other_writers(spec).is_empty()
+    }
+
     /// The [other writers](Self::other_writers) whose scenarios the workspace no longer has. Only the
     /// user knows that they are gone, because a renamed scenario looks the same until it runs.
     #[must_use]

@@ -1,6 +1,8 @@
 //! What a run intends to store in a dataset.
 
-use super::{DatasetLayout, DeletePolicy, Fingerprint, LoadId, StepDatasets, StoredColumn};
+use super::{
+    DatasetLayout, DeletePolicy, Fingerprint, GeneratedKeys, LoadId, StepDatasets, StoredColumn,
+};
 use runi_model::contract::MaskedLabels;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -63,6 +65,9 @@ pub struct DatasetSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepDatasets>,
     pub layout: DatasetLayout,
+    /// Only planning needs this.
+    #[serde(skip)]
+    pub generated_keys: GeneratedKeys,
     /// The labels that the masks of the sink and upstream masks remove, by column.
     pub masked_labels: BTreeMap<String, MaskedLabels>,
     pub mode: WriteMode,
@@ -144,6 +149,7 @@ impl DatasetSpec {
             upstream_code: BTreeSet::new(),
             steps: None,
             layout: DatasetLayout::default(),
+            generated_keys: GeneratedKeys::default(),
             masked_labels: BTreeMap::new(),
             mode,
             is_quarantine: false,
@@ -205,12 +211,6 @@ impl DatasetSpec {
             && self.mode.is_incremental()
             && !self.layout.key.is_empty()
             && self.interval.is_none()
-    }
-
-    /// Whether a materialized step is empty for the interval. That proves no correction: if the step
-    /// had lost its earlier file, it could not notice that its source was purged.
-    pub(super) fn reads_empty_step(&self) -> bool {
-        self.steps.as_ref().is_some_and(|it| it.has_empty_interval)
     }
 
     pub(super) fn adopts(&self) -> bool {

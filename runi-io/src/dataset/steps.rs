@@ -5,7 +5,6 @@
 //! the sinks may have corrections that the step lacks, and its dataset must not be read again.
 
 use super::DatasetState;
-use runi_model::interval::Interval;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -15,8 +14,6 @@ use uuid::Uuid;
 pub struct StepDatasets {
     /// The [`DatasetState::id`] of each, with those of the steps before it.
     ids: BTreeMap<Uuid, BTreeSet<Uuid>>,
-    /// Whether one of them has no rows for the interval of the run.
-    pub(super) has_empty_interval: bool,
 }
 
 /// The materialized steps through which the latest load of a writer has passed.
@@ -28,15 +25,15 @@ pub(super) struct StepRecord {
 }
 
 impl StepDatasets {
-    /// Adds the dataset of a step, of which the run reads `interval`.
-    pub fn add(&mut self, state: &DatasetState, interval: Option<Interval>) {
+    /// Adds the dataset of a step.
+    pub fn add(&mut self, state: &DatasetState) {
         let records = state.writers.values().filter_map(|it| it.steps.as_ref());
         let earlier = records.flat_map(|record| &record.datasets);
         self.ids.insert(state.id, earlier.copied().collect());
+    }
 
-        let writers = state.writers.values();
-        let mut loads = writers.filter_map(|writer| writer.intervals.get(&interval?));
-        self.has_empty_interval |= loads.any(|load| load.rows == 0);
+    pub(super) fn is_empty(&self) -> bool {
+        self.ids.is_empty()
     }
 
     pub(super) fn record(&self, commit: Uuid) -> StepRecord {

@@ -41,8 +41,8 @@ pub use file::{
 pub use log::{LogConnection, LogSource, PartitionOffsets, RecordStamp};
 pub use names::NameIndex;
 pub use read_before::{
-    FileStamp, OrderedSinks, RankingFields, ReadBefore, ReadFiles, RewritePolicy, TableVersion,
-    content_digest, still_has,
+    FileStamp, LaterFiles, OldPrefix, OrderedSinks, RankingFields, ReadBefore, ReadFiles,
+    RewritePolicy, TableVersion, content_digest, still_has,
 };
 pub use splits::{SnapshotFile, SourceSnapshot, SourceSplit, SplitReader, SplitRows};
 pub use status::{CommitHorizon, CursorColumn, SourceIdentity, SourceStatus};

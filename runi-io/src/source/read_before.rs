@@ -8,14 +8,16 @@ use crate::error::{ErrorCategory, StorageError};
 use crate::redaction::SourcePrivacy;
 use crate::rewrites::InputRewrites;
 use runi_model::diagnostics::run::FILE_REWRITTEN;
-use runi_model::ir::{Compression, StorageFormat};
+use runi_model::glob::{is_glob, matcher};
+use runi_model::ir::{Compression, CsvDialect, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
@@ -33,6 +35,9 @@ pub struct FileStamp {
     pub records: u64,
     /// The file had this content at this time, or later. In milliseconds since 1970.
     pub at: u64,
+    /// Orders the files by the run that first read them. Files of the same run have the same value.
+    #[serde(default)]
+    pub arrival: u64,
     /// Of [`DataFile::identity`] and the path of the source, so that a file which moves to another
     /// source is new there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,6 +62,29 @@ pub enum RewritePolicy {
     Skip,
     /// The run of the scenario with this slug fails.
     Reject { scenario: String },
+}
+
+/// The records at the start of a file that an earlier run has read.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct OldPrefix {
+    /// `u64::MAX` for the whole file.
+    pub records: u64,
+    /// Whether the valid ones are delivered again. The invalid ones are never quarantined again.
+    pub is_redelivered: bool,
+}
+
+/// The files that earlier runs have read, and that follow a rewritten file of their source. In a
+/// full run, their rows would replace those of the rewritten file.
+#[derive(Debug, Clone, Default)]
+pub struct LaterFiles {
+    /// The path of the first rewritten file, without sensitive values.
+    pub rewritten: String,
+    /// The number of files whose rows the run delivers again.
+    pub reread: usize,
+    /// The number of files that still exist, but whose rows the run does not deliver again.
+    pub skipped: usize,
+    /// The path of the last one that no longer exists, without sensitive values.
+    pub gone: Option<String>,
 }
 
 /// What the merges with `order=` need from a source, if it is a change data feed.
@@ -88,6 +116,9 @@ pub struct ReadBefore {
     /// By the view name of the source.
     pub versions: BTreeMap<String, TableVersion>,
     pub on_rewrite: RewritePolicy,
+    /// The view names of the sources whose [`LaterFiles`] matter, each with whether the run may
+    /// deliver their rows again.
+    pub rereads_later_files: BTreeMap<String, bool>,
     /// Whether the scenario may group or replace rows by `filename=`. It then needs all records of
     /// a file together, so a file that has grown counts as rewritten.
     pub groups_by_file: bool,
@@ -109,7 +140,11 @@ pub struct ReadBefore {
     /// that it still has its rows.
     replaced: Mutex<ReadFiles>,
     /// See [`ReadBefore::old_records`], by source.
-    old_records: Mutex<BTreeMap<String, BTreeMap<String, u64>>>,
+    old_records: Mutex<BTreeMap<String, BTreeMap<String, OldPrefix>>>,
+    /// The [`FileStamp::arrival`] of the files that this run reads first.
+    next_arrival: OnceLock<u64>,
+    /// See [`ReadBefore::later_files`].
+    later_files: Mutex<BTreeMap<String, LaterFiles>>,
     /// The [`FileStamp::identity`] of each listed file, by path.
     identities: Mutex<BTreeMap<String, Fingerprint>>,
     /// The files that an earlier run has read under another name, by their new one.
@@ -123,6 +158,16 @@ enum FileState<'a> {
     New,
     Unchanged,
     Changed(&'a FileStamp),
+}
+
+/// Which records of a listed file are new.
+enum Content {
+    New,
+    /// All of them, in place of those that an earlier run has read.
+    Rewritten,
+    /// Those after this many.
+    NewAfter(u64),
+    Old,
 }
 
 impl ReadBefore {
@@ -169,7 +214,8 @@ impl ReadBefore {
         }
     }
 
-    /// Filters out the files that an earlier run has read in their current state.
+    /// Filters out the files that an earlier run has read in their current state, except for the
+    /// [`LaterFiles`] that are read again.
     ///
     /// # Errors
     /// If a file cannot be read, or [`ReadBefore::on_rewrite`] rejects it.
@@ -182,7 +228,7 @@ impl ReadBefore {
         // files.
         let rewrites = InputRewrites::load(&self.root)?;
         let renamed = self.find_renamed(spec, &files)?;
-        let mut new = Vec::new();
+        let mut listed = Vec::new();
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
             if let Some(stamp) = earlier
@@ -191,17 +237,133 @@ impl ReadBefore {
                 lock(&self.replaced).remove(&*file.name);
             }
 
-            if renamed.contains(&*file.name) {
-                continue;
-            }
-            match self.compare(&file, &rewrites)? {
-                FileState::Unchanged => continue,
-                FileState::Changed(stamp) => self.note_change(spec, &file, stamp)?,
-                FileState::New => {}
-            }
-            new.push(file);
+            let content = if renamed.contains(&*file.name) {
+                Content::Old
+            } else {
+                match self.compare(&file, &rewrites)? {
+                    FileState::Unchanged => Content::Old,
+                    FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
+                    FileState::New => Content::New,
+                }
+            };
+            listed.push((file, content));
         }
-        Ok(new)
+
+        let first_reread = self.plan_later_files(spec, &listed);
+        let mut old_records = BTreeMap::new();
+        let mut selected = Vec::new();
+        for (index, (file, content)) in listed.into_iter().enumerate() {
+            let is_redelivered = first_reread.is_some_and(|first| index >= first);
+            let records = match content {
+                Content::New | Content::Rewritten => None,
+                Content::NewAfter(records) => Some(records),
+                Content::Old if is_redelivered => Some(u64::MAX),
+                Content::Old => continue,
+            };
+
+            if let Some(records) = records {
+                let prefix = OldPrefix {
+                    records,
+                    is_redelivered,
+                };
+                old_records.insert(file.name.to_string(), prefix);
+            }
+            selected.push(file);
+        }
+
+        lock(&self.old_records)
+            .entry(spec.name.to_owned())
+            .or_default()
+            .extend(old_records);
+        Ok(selected)
+    }
+
+    /// By the view name of each source in [`Self::rereads_later_files`] that has a rewritten file.
+    /// Call it after the sources were opened.
+    pub fn later_files(&self) -> BTreeMap<String, LaterFiles> {
+        lock(&self.later_files).clone()
+    }
+
+    /// Records the [`LaterFiles`] of a source, and returns the index from which the `listed` files
+    /// are read again.
+    fn plan_later_files(
+        &self,
+        spec: &SourceSpec<'_>,
+        listed: &[(DataFile, Content)],
+    ) -> Option<usize> {
+        let is_repeatable = *self.rereads_later_files.get(spec.name)?;
+        let first = listed
+            .iter()
+            .position(|(_, content)| matches!(content, Content::Rewritten))?;
+        let (rewritten, _) = listed.get(first)?;
+
+        // A reread applies files in path order, which must not reverse the order of their arrival.
+        let arrival = |(file, _): &(DataFile, Content)| self.arrival(&file.name);
+        let may_reread = is_repeatable && listed.iter().skip(first).map(arrival).is_sorted();
+        let rewritten_arrival = self.arrival(&rewritten.name);
+
+        // A file before one that is gone would replace the newer rows of that one.
+        let gone = self
+            .last_gone_file(spec, listed)
+            .filter(|gone| read_order(gone, &rewritten.name).is_gt());
+        let first_reread = gone.map_or(first, |gone| {
+            listed.partition_point(|(file, _)| read_order(&file.name, gone).is_lt())
+        });
+
+        let shown = |path: &str| self.privacy.shown_path(spec.name, path).into_owned();
+        let mut later = LaterFiles {
+            rewritten: shown(&rewritten.name),
+            gone: gone.map(shown),
+            ..LaterFiles::default()
+        };
+        for (index, (file, content)) in listed.iter().enumerate().skip(first) {
+            match content {
+                Content::New | Content::Rewritten => {}
+                // The rewritten file has replaced the rows of this one before.
+                _ if self.arrival(&file.name) < rewritten_arrival => {}
+                _ if may_reread && index >= first_reread => later.reread += 1,
+                _ => later.skipped += 1,
+            }
+        }
+
+        lock(&self.later_files).insert(spec.name.to_owned(), later);
+        may_reread.then_some(first_reread)
+    }
+
+    /// The last file with records that an earlier run has read from a source, and that is not
+    /// `listed` under any name. Files with a [`hidden_name`] cannot be found.
+    fn last_gone_file(
+        &self,
+        spec: &SourceSpec<'_>,
+        listed: &[(DataFile, Content)],
+    ) -> Option<&str> {
+        let names: BTreeSet<&str> = listed.iter().map(|(file, _)| &*file.name).collect();
+        let renamed = self.renamed();
+        let identities: BTreeSet<(Fingerprint, &String)> = names
+            .iter()
+            .filter_map(|name| self.files.get(*name).or_else(|| renamed.get(*name)))
+            .filter_map(|stamp| Some((stamp.identity?, &stamp.digest)))
+            .collect();
+        let is_renamed = |stamp: &FileStamp| {
+            let identity = stamp.identity;
+            identity.is_some_and(|identity| identities.contains(&(identity, &stamp.digest)))
+        };
+
+        // The checkpoint also has the files of other sources.
+        let pattern = spec.location.path.trim_start_matches("./");
+        let glob = is_glob(pattern).then(|| matcher(pattern)).flatten();
+        let is_of_source = |name: &str| match &glob {
+            Some(glob) => glob.is_match(name),
+            None => Path::new(name).starts_with(pattern),
+        };
+
+        self.files
+            .iter()
+            .filter(|(_, stamp)| stamp.records > 0 && !is_renamed(stamp))
+            .map(|(name, _)| name.as_str())
+            .filter(|name| !names.contains(name) && !Self::is_hidden(name))
+            .filter(|name| is_of_source(name.trim_start_matches("./")))
+            .max_by(|left, right| read_order(left, right))
     }
 
     /// The files that an earlier run has read under another name. Call it after the sources were
@@ -217,8 +379,23 @@ impl ReadBefore {
             digest: file.digest.clone(),
             records: file.rows,
             at: now,
+            arrival: self.arrival(&file.path),
             identity: lock(&self.identities).get(&file.path).copied(),
         }
+    }
+
+    /// The [`FileStamp::arrival`] of a listed file. One with a [`hidden_name`] counts as new.
+    fn arrival(&self, path: &str) -> u64 {
+        let known = self.files.get(path).map(|stamp| stamp.arrival);
+        let renamed = || lock(&self.renamed).get(path).map(|stamp| stamp.arrival);
+        let next = || {
+            let arrivals = self.files.values().map(|stamp| stamp.arrival);
+            arrivals.max().map_or(0, |last| last.saturating_add(1))
+        };
+
+        known
+            .or_else(renamed)
+            .unwrap_or_else(|| *self.next_arrival.get_or_init(next))
     }
 
     /// How many of the files that this run has `read` have a new name, and records that an earlier
@@ -231,9 +408,9 @@ impl ReadBefore {
             .count()
     }
 
-    /// The number of records at the start of each changed file that are not new, by path. Call it
-    /// after the source was opened.
-    pub fn old_records(&self, source: &str) -> BTreeMap<String, u64> {
+    /// The records that are not new in the files of this run, by path. Call it after the source was
+    /// opened.
+    pub fn old_records(&self, source: &str) -> BTreeMap<String, OldPrefix> {
         let old_records = lock(&self.old_records);
         old_records.get(source).cloned().unwrap_or_default()
     }
@@ -367,22 +544,24 @@ impl ReadBefore {
         Ok(is_same)
     }
 
-    /// Decides which records of a changed file are not new.
-    fn note_change(
+    /// Decides which records of a changed file are new.
+    fn classify_change(
         &self,
         spec: &SourceSpec<'_>,
         file: &DataFile,
         stamp: &FileStamp,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Content, StorageError> {
         let is_divisible = !self.groups_by_file || spec.location.shape.filename.is_none();
-        let records = match &self.on_rewrite {
-            _ if stamp.records == 0 => return Ok(()),
-            _ if is_divisible && has_only_grown(spec, file, stamp)? => stamp.records,
-            RewritePolicy::Reread => return Ok(()),
-            RewritePolicy::Skip => u64::MAX,
+        match &self.on_rewrite {
+            _ if stamp.records == 0 => Ok(Content::New),
+            _ if is_divisible && has_only_grown(spec, file, stamp)? => {
+                Ok(Content::NewAfter(stamp.records))
+            }
+            RewritePolicy::Reread => Ok(Content::Rewritten),
+            RewritePolicy::Skip => Ok(Content::NewAfter(u64::MAX)),
             RewritePolicy::Reject { scenario } => {
                 let path = self.privacy.shown_path(spec.name, &file.name);
-                return Err(StorageError::External {
+                Err(StorageError::External {
                     code: FILE_REWRITTEN.id,
                     category: ErrorCategory::Data,
                     message: format!(
@@ -392,15 +571,18 @@ impl ReadBefore {
                          current content with `runi run {scenario} --accept-gaps`",
                         spec.name
                     ),
-                });
+                })
             }
-        };
+        }
+    }
+}
 
-        lock(&self.old_records)
-            .entry(spec.name.to_owned())
-            .or_default()
-            .insert(file.name.to_string(), records);
-        Ok(())
+/// The order in which a source lists its files: objects by key, and local files by path component.
+fn read_order(left: &str, right: &str) -> Ordering {
+    if left.contains("://") {
+        left.cmp(right)
+    } else {
+        Path::new(left).cmp(Path::new(right))
     }
 }
 
@@ -415,8 +597,8 @@ fn has_only_grown(
     file: &DataFile,
     stamp: &FileStamp,
 ) -> Result<bool, StorageError> {
-    let quote = match &spec.location.format {
-        StorageFormat::Csv(dialect) => Some(dialect.quote),
+    let dialect = match &spec.location.format {
+        StorageFormat::Csv(dialect) => Some(dialect),
         StorageFormat::FixedWidth(_) => None,
         StorageFormat::Json { .. } if spec.location.shape.root.is_none() => None,
         _ => return Ok(false),
@@ -429,17 +611,25 @@ fn has_only_grown(
     }
 
     let reader = BufReader::new(file.open()?.reader());
-    is_record_boundary(reader, stamp.bytes, quote).map_err(StorageError::io("read", &*file.name))
+    is_record_boundary(reader, stamp.bytes, dialect).map_err(StorageError::io("read", &*file.name))
 }
 
 /// Whether `offset` is next to a line break that is not inside of a quoted cell. Otherwise, the
 /// record before it was still being written.
-fn is_record_boundary(text: impl BufRead, offset: u64, quote: Option<u8>) -> io::Result<bool> {
+fn is_record_boundary(
+    text: impl BufRead,
+    offset: u64,
+    dialect: Option<&CsvDialect>,
+) -> io::Result<bool> {
+    let quote = dialect.and_then(|dialect| dialect.quote);
+    let has_escapes = dialect.is_some_and(|dialect| dialect.backslash_escapes);
+
     let mut bytes = text.bytes();
-    let (mut last, mut is_quoted) = (None, false);
+    let (mut last, mut is_quoted, mut is_escaped) = (None, false, false);
     for _ in 0..offset {
         last = bytes.next().transpose()?;
-        is_quoted ^= quote.is_some() && last == quote;
+        is_quoted ^= !is_escaped && quote.is_some() && last == quote;
+        is_escaped = has_escapes && !is_escaped && last == Some(b'\\');
     }
 
     let next = bytes.next().transpose()?;
@@ -497,7 +687,8 @@ mod tests {
             ("\"a\nb\"\n", "c\n", true),
         ] {
             let text = format!("{old}{new}");
-            let found = is_record_boundary(text.as_bytes(), old.len() as u64, Some(b'"'));
+            let dialect = CsvDialect::default();
+            let found = is_record_boundary(text.as_bytes(), old.len() as u64, Some(&dialect));
             assert_eq!(found.unwrap(), expected, "{text:?}");
         }
     }

@@ -40,8 +40,13 @@ const ARGUMENTS: &[&str] = &[
     "since",
 ];
 
+/// The materializations of dbt. As the first argument, they would be taken for a dataset's name.
+const DBT_MATERIALIZATIONS: &[&str] = &["view", "table", "incremental", "ephemeral"];
+
 /// Reads `@materialize`.
 pub(super) fn arguments(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<TagArgs>> {
+    reject_dbt_materialization(cx, &tag.args);
+
     let mut tag = tag.clone();
     expand_sink_name(&mut tag.args);
     cx.check_args(&tag, 0, ARGUMENTS);
@@ -52,6 +57,26 @@ pub(super) fn arguments(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         name.is_some_and(|name| ARGUMENTS.contains(&name.value.as_str()))
     });
     Some(Spanned::new(tag.args, range))
+}
+
+fn reject_dbt_materialization(cx: &mut LowerContext<'_>, args: &TagArgs) {
+    let Some(first) = args.items.first().filter(|arg| arg.name.is_none()) else {
+        return;
+    };
+    let word = first.value.value.as_str();
+    if !DBT_MATERIALIZATIONS.contains(&word.to_lowercase().as_str()) {
+        return;
+    }
+
+    cx.report(cannot_materialize(
+        cx.span(first.value.range),
+        format!("`{word}` would be the name of the dataset, not a kind of materialization"),
+        format!(
+            "write `@materialize` to store the step, or remove the tag to compute it in each run; \
+             for incremental loads, use `since=` on the source or `@interval`; to use this name, \
+             write `name={word}`"
+        ),
+    ));
 }
 
 /// Makes the `contract=` of `@materialize` that of the step, so that the scenario as written

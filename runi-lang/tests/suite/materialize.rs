@@ -227,6 +227,22 @@ fn cuts_that_could_change_rows_are_rejected() {
     }
 }
 
+#[test]
+fn a_materialization_of_dbt_is_not_taken_for_a_name() {
+    let sink = "@sink(result)";
+
+    for kind in ["view", "table", "incremental", "ephemeral"] {
+        let positional = format!("@materialize({kind})");
+        let (_, report) = check_with("", &[ROWS, FIRST, positional.as_str(), sink]);
+        assert_errors(&report, &["E0437"], kind);
+        assert!(shown(&report).contains("not a kind of materialization"));
+
+        let named = format!("@materialize(name={kind})");
+        let (_, report) = check_with("", &[ROWS, FIRST, named.as_str(), sink]);
+        assert_errors(&report, &[], kind);
+    }
+}
+
 const NEW_ROWS: &str = "@source(type=csv, path=\"rows.csv\", contract=Row, since=n) as rows";
 const VERSIONS: &str = "@source(type=csv, path=\"rows.csv\", contract=Version) as rows";
 const COPIED: &str = "@step(name=First)\n    @do select * from rows";

@@ -66,7 +66,7 @@ codes! {
     SOURCE_REPLACED = "E0846", "source-replaced", Error;
     /// The checkpoint of `since=COLUMN` cannot tell new rows from those that were appended before.
     ROWS_AMBIGUOUS = "E0847", "ambiguous-rows", Error;
-    /// A file was rewritten after `since=last` had appended its rows.
+    /// A file was rewritten after `since=last` had read it, and cannot be loaded again.
     FILE_REWRITTEN = "E0848", "file-rewritten", Error;
     /// A driver and its executors cannot reach each other, or do not match.
     EXECUTORS_UNAVAILABLE = "E0880", "executors-unavailable", Error;

@@ -41,8 +41,8 @@ class Replica(Workspace):
     def put(self, ids, **options):
         write_deltalake(self.root / "t", rows(ids, "new"), **options)
 
-    def add_sink(self):
-        sink = 'path="other", name=other, contract=Row, mode=merge, delete="gone"'
+    def add_sink(self, mode='mode=merge, delete="gone"'):
+        sink = f'path="other", name=other, contract=Row, {mode}'
         feature = self.read("features/f.dsl").rstrip()
         self.write("features/f.dsl", f"{feature}\n  @sink(type=delta, {sink})\n")
 
@@ -171,6 +171,49 @@ def test_a_reread_never_skips_a_delete(runi, tmp_path, cause):
     assert replica.rows("copy") == replica.rows("t")
 
 
+@pytest.mark.parametrize("cause", ["recreated source", "new sink"])
+def test_a_reread_never_ignores_a_delete(runi, tmp_path, cause):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+
+    if cause == "new sink":
+        replica.table().delete("id = 1")
+        replica.add_sink("mode=merge")
+    else:
+        shutil.rmtree(tmp_path / "t")
+        replica.put([0, 2], configuration=FEED)
+        replica.assert_fails("merge_schema=True")
+    replica.assert_fails("skips its deletes")
+
+    replica.run("run", "copy", "--accept-gaps")
+    replica.run("run")
+    assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2]
+
+
+def test_a_new_sink_catches_up_with_a_feed_that_has_no_deletes(runi, tmp_path):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().update(new_values={"v": "edited"}, predicate="id = 1")
+    replica.put([9], mode="append")
+
+    replica.add_sink("mode=merge")
+
+    replica.assert_catches_up()
+    assert replica.rows("other") == replica.rows("t")
+
+
+def test_a_cursor_cannot_read_deletes(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    feature = replica.read("features/f.dsl")
+
+    replica.write("features/f.dsl", feature.replace("since=last", "since=id"))
+
+    assert "`deleted=` has no effect" in replica.run("check", exit=1)
+
+
 def test_a_new_sink_catches_up_with_an_unchanged_source(runi, tmp_path):
     replica = Replica(runi, tmp_path)
     replica.put(range(3), configuration=FEED)
@@ -220,6 +263,20 @@ def test_vacuumed_changes_fail(runi, tmp_path):
         file.unlink()
 
     replica.assert_fails("--full-refresh")
+
+
+def test_an_expired_log_names_its_retention_and_no_cursor(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.run("run")
+    replica.table().delete("id = 1")
+    replica.put([4], mode="append")
+    replica.table().create_checkpoint()
+
+    for version in (0, 1):
+        (tmp_path / f"t/_delta_log/{version:020}.json").unlink()
+
+    replica.assert_fails("future, raise the table's `delta.logRetentionDuration`")
 
 
 @pytest.mark.parametrize("removed", ["new", "newer"])

@@ -10,6 +10,7 @@ use crate::run::meter::{Counter, StageMeter};
 use crate::run::output::PieceOutput;
 use arrow::buffer::BooleanBuffer;
 use runi_io::rows::{MalformedRecord, RowBatch};
+use runi_io::source::OldPrefix;
 use runi_model::record::StageKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,8 +26,8 @@ pub(crate) struct NewRowFilter {
 /// Which rows are not new.
 pub(super) enum OldRows {
     Cursor(Arc<CursorTracker>),
-    /// The number of old records at the start of each file, by path.
-    Records(BTreeMap<String, u64>),
+    /// The old records at the start of each file, by path.
+    Records(BTreeMap<String, OldPrefix>),
     All,
 }
 
@@ -35,7 +36,7 @@ pub(super) enum OldRows {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum OldRecords {
     /// See [`OldRows::Records`].
-    First(BTreeMap<String, u64>),
+    First(BTreeMap<String, OldPrefix>),
     All,
 }
 
@@ -98,7 +99,7 @@ impl NewRowFilter {
             OldRows::Cursor(cursor) => cursor.select_malformed(record),
             OldRows::Records(files) => files
                 .get(&*record.file)
-                .is_none_or(|old| record.number > *old),
+                .is_none_or(|old| record.number > old.records),
             OldRows::All => false,
         }
     }
@@ -112,11 +113,12 @@ impl NewRowFilter {
 
         let origin = rows.origin.as_ref();
         let origin = origin.ok_or_else(|| EngineError::bug(CONTEXT, "they have no origin"))?;
-        let Some(old) = files.get(&*origin.chunk.file) else {
+        let old = files.get(&*origin.chunk.file);
+        let Some(old) = old.filter(|old| !(is_valid && old.is_redelivered)) else {
             return Ok(BooleanBuffer::new_set(rows.len()));
         };
         Ok(BooleanBuffer::collect_bool(rows.len(), |row| {
-            origin.chunk.raw.number(origin.record(row)) > *old
+            origin.chunk.raw.number(origin.record(row)) > old.records
         }))
     }
 }

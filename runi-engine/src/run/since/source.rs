@@ -28,13 +28,15 @@ use runi_io::source::{
     ColumnComparison, Comparator, CursorColumn, ReadBefore, ReadOptions, SourceDemand,
     SourceIdentity, SourceSpec, SourceStatus, TableVersion, contract_schema,
 };
-use runi_model::ir::{IncrementalCursor, Pipeline, PipelineNode, SourceNode};
+use runi_model::ir::{IncrementalCursor, Pipeline, PipelineNode, SourceNode, StorageFormat};
 use runi_model::record::RunRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const OTHER_TABLE: &str = "is not the table that earlier runs have read";
+const OTHER_DELTA_TABLE: &str = "is not the table that earlier runs have read (or has a new ID, as \
+     after a delta-rs merge with `merge_schema=True`)";
 const OTHER_CURSOR: &str = "was read by earlier runs with another `since=`, name or cursor type";
 pub(in crate::run) const OTHER_PARTS: &str =
     "is not what earlier runs have read, because `@materialize` was added, moved or removed";
@@ -208,7 +210,10 @@ impl SourceSettings<'_> {
         }
 
         let (stored, current) = stored.identity.as_ref().zip(status.identity.as_ref())?;
-        (!stored.matches(current)).then_some(OTHER_TABLE)
+        (!stored.matches(current)).then_some(match source.location.format {
+            StorageFormat::Delta => OTHER_DELTA_TABLE,
+            _ => OTHER_TABLE,
+        })
     }
 }
 
@@ -283,7 +288,7 @@ impl IncrementalSource {
                 return Err(incremental.replaced_error(why));
             }
             // The mark may still be meaningful, as for a copy of the table.
-            Some(OTHER_TABLE) if source.since.is_some() => Start::Checkpoint,
+            Some(OTHER_TABLE | OTHER_DELTA_TABLE) if source.since.is_some() => Start::Checkpoint,
             Some(_) => Start::End,
         };
 

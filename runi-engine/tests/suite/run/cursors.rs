@@ -501,6 +501,127 @@ fn only_the_new_records_of_a_grown_file_are_appended() {
     assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4, 6]);
 }
 
+/// Loads `a.csv` with the IDs 1 and 2, and then `b.csv`, which corrects ID 1 from 80 to 85.
+fn load_corrected_file(fixture: &Fixture) {
+    load(fixture, &format!("1,{NOON},80\n2,{NOON},1\n"));
+    let correction = format!("id,at,v\n1,{NOON},85\nx,,1\nmalformed\n");
+    fixture.write("in/b.csv", correction);
+    fixture.run(1);
+}
+
+#[test]
+fn a_rewritten_file_does_not_replace_the_rows_of_later_files() {
+    for key in [KEY, "  @key(id, duplicates=keep_last, order=at)\n"] {
+        let fixture = fixture(key, "since=last", "merge");
+        load_corrected_file(&fixture);
+
+        load(&fixture, &format!("1,{NOON},80\n2,{NOON},22\n"));
+        assert_eq!(stored(&fixture, "v"), [22, 85], "{key}");
+        assert_eq!(fixture.table("out/bad").len(), 2, "{key}");
+
+        // The later file has also grown.
+        let grown = format!("id,at,v\n1,{NOON},85\nx,,1\nmalformed\n3,{NOON},3\ny,,1\n");
+        fixture.write("in/b.csv", grown);
+        load(&fixture, &format!("1,{NOON},80\n2,{NOON},23\n"));
+        assert_eq!(stored(&fixture, "v"), [3, 23, 85], "{key}");
+        assert_eq!(fixture.table("out/bad").len(), 3, "{key}");
+        assert!(fixture.run(1).outputs.is_empty(), "{key}");
+    }
+}
+
+#[test]
+fn a_rewritten_file_does_not_undo_the_changes_of_another_scenario() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    load_corrected_file(&fixture);
+
+    let patch = r#"Feature: Patch
+
+Scenario: Patch
+  @source(type=csv, path="patch.csv", contract=Item) as patch
+  @sink(type=delta, path="out/dst", contract=Item, mode=merge, allow_new_writer=true)
+"#;
+    fixture.write("features/patch.dsl", patch);
+    fixture.write("patch.csv", format!("id,at,v\n1,{NOON},90\n"));
+    fixture.run_scenario("patch").succeeds();
+
+    write(&fixture, &format!("1,{NOON},80\n2,{NOON},22\n"));
+    let message = ["E0848", "another scenario"];
+    fixture
+        .run_scenario("load")
+        .fails()
+        .errors_contain(&message);
+    assert_eq!(stored(&fixture, "v"), [1, 90]);
+}
+
+#[test]
+fn a_rewritten_file_does_not_reverse_the_arrival_of_other_files() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.write("in/b9.csv", "id,at,v\n2,,10\n");
+    load(&fixture, "1,,1\n");
+    fixture.write("in/b10.csv", "id,at,v\n2,,20\n");
+    fixture.run(1);
+
+    assert_fails(&fixture, "1,,11\n", "E0848");
+    fixture.request().accept_gaps().run().succeeds();
+    assert_eq!(stored(&fixture, "v"), [11, 20]);
+}
+
+#[test]
+fn a_rewritten_file_replaces_the_rows_of_files_that_arrived_before_it() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.write("in/history.csv", "id,at,v\n1,,1\n");
+    fixture.run(1);
+
+    for value in [20, 300, 4000] {
+        load(&fixture, &format!("1,,{value}\n"));
+        assert_eq!(stored(&fixture, "v"), [value]);
+    }
+}
+
+#[test]
+fn a_rewritten_file_is_reported_if_a_later_file_is_gone() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    load(&fixture, "1,,1\n");
+    fixture.write("in/b.csv", "id,at,v\n2,,80\n");
+    fixture.write("in/c.csv", "id,at,v\n2,,85\n");
+    fixture.run(1);
+    std::fs::remove_file(fixture.path("in/c.csv")).unwrap();
+
+    let notices = load(&fixture, "1,,22\n").notices.concat();
+    assert!(notices.contains("`in/a.csv` was rewritten"), "{notices}");
+    assert!(notices.contains("`in/c.csv` is gone"), "{notices}");
+    assert_eq!(stored(&fixture, "v"), [22, 85]);
+}
+
+#[test]
+fn a_rewritten_file_does_not_quarantine_the_rows_of_later_files_twice() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.replace(
+        "features/load.dsl",
+        "as src\n",
+        "as src\n  @step(name=Checked)\n    @do v = v + v\n",
+    );
+    load(&fixture, "1,,1\n");
+    fixture.write("in/b.csv", "id,at,v\n2,,9223372036854775807\n");
+    fixture.run(1);
+
+    assert_fails(&fixture, "1,,11\n", "E0848");
+    fixture.request().accept_gaps().run().succeeds();
+    assert_eq!(stored(&fixture, "v"), [22]);
+    assert_eq!(fixture.table("out/bad").len(), 1);
+}
+
+#[test]
+fn a_literal_quote_does_not_hide_the_end_of_a_grown_file() {
+    for arguments in ["since=last, quote=none", r#"since=last, escape="\\""#] {
+        let fixture = fixture(KEY, arguments, "append");
+        let first = "1,,1\n2,,\"a\\\"b\"\n";
+        load(&fixture, first);
+        load(&fixture, &format!("{first}3,,1\n"));
+        assert_eq!(stored(&fixture, "id"), [1, 3], "{arguments}");
+    }
+}
+
 #[test]
 fn a_grown_file_is_read_in_full_for_a_total_of_its_rows() {
     let fixture = Fixture::new(&[

@@ -221,6 +221,49 @@ fn another_mask_key_is_rejected_until_it_is_adopted() {
 }
 
 #[test]
+fn a_generated_key_does_not_overwrite_the_values_of_another_key() {
+    for (format, mask) in [("parquet", "hash"), ("delta", "hash"), ("json", "encrypt")] {
+        let contracts = format!(
+            "Contract: Item\n  id int64 @required\n  email string @pii(email)\n\n\
+             Contract: Masked\n  id int64 @required\n  email string @pii(email) @mask({mask})\n"
+        );
+        let sink = format!("@sink(type={format}, path=\"out/dst.{format}\", contract=Masked)");
+        let fixture = fixture(&contracts, &[ONE_FILE, &sink]);
+        fixture.write("in/a.csv", "id,email\n1,a@example.com\n");
+
+        let with_key = |key: &str| {
+            fixture.write("key", key.repeat(32));
+            let mut provided = load(&fixture);
+            for origin in provided.options.secrets.values_mut() {
+                *origin = SecretOrigin::File("key".into());
+            }
+            provided
+        };
+
+        // A provided key may replace any other.
+        load(&fixture).succeeds();
+        with_key("a").succeeds();
+        with_key("b").succeeds();
+
+        let before = fixture.files("out");
+        let advice = [
+            "`email` were masked with a different key",
+            "`runi runs trigger load`",
+            "`runi run load --full-refresh`",
+        ];
+        load(&fixture).fails("E0840", &advice);
+        assert_eq!(fixture.files("out"), before, "{sink}");
+
+        load(&fixture).full_refresh().succeeds();
+        load(&fixture).succeeds();
+
+        // Another category changes the hashes, but not the generated key.
+        fixture.write(CONTRACTS, contracts.replace("@pii(email)", "@pii(contact)"));
+        load(&fixture).succeeds();
+    }
+}
+
+#[test]
 fn an_emptied_table_is_loaded_again() {
     for (contract, mode) in [(KEYED_ITEM, "mode=merge"), (ITEM, "mode=append")] {
         let fixture = fixture(contract, &[NEW_FILES, &table("dst", mode)]);

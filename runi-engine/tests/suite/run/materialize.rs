@@ -636,20 +636,52 @@ fn the_files_of_an_earlier_tag_do_not_undo_a_correction() {
 }
 
 #[test]
-fn a_step_that_is_rebuilt_from_a_purged_source_does_not_empty_an_interval() {
-    let fixture = load_fixture(VISITS);
-    fixture.write("visits.csv", "id,day\n1,2026-01-01\n2,2026-01-02\n");
-    let both_days = fixture.request().backfill("2026-01-01", "2026-01-02");
-    both_days.run().succeeds();
+fn a_step_that_is_rebuilt_from_a_purged_source_does_not_shrink_an_interval() {
+    let remove_file = |fixture: &Fixture| {
+        std::fs::remove_file(fixture.path("out/Load_doubled/2026-01-01.parquet")).unwrap();
+    };
+    let remove_dataset = |fixture: &Fixture| std::fs::remove_dir_all(fixture.path(STEP)).unwrap();
+    let losses: [&dyn Fn(&Fixture); 2] = [&remove_file, &remove_dataset];
 
-    fixture.write("visits.csv", "id,day\n2,2026-01-02\n");
-    std::fs::remove_file(fixture.path("out/Load_doubled/2026-01-01.parquet")).unwrap();
-    backfill(&fixture).run().fails().errors_contain(&["E0842"]);
+    for lose_step in losses {
+        for (remaining, rows) in [("", 1), ("2,2026-01-01\n", 2)] {
+            let fixture = load_fixture(VISITS);
+            let visits = |first_day: &str| format!("id,day\n{first_day}3,2026-01-02\n");
+            fixture.write("visits.csv", visits("1,2026-01-01\n2,2026-01-01\n"));
+            let both_days = fixture.request().backfill("2026-01-01", "2026-01-02");
+            both_days.run().succeeds();
 
-    backfill(&fixture).adopt().run().succeeds();
-    backfill(&fixture).run().succeeds();
-    assert_eq!(result(&fixture).len(), 2);
+            fixture.write("visits.csv", visits(remaining));
+            lose_step(&fixture);
+            for _ in 0..2 {
+                let message = ["E0842", "materialized step"];
+                backfill(&fixture).run().fails().errors_contain(&message);
+            }
 
-    backfill(&fixture).force().run().succeeds();
-    assert_eq!(result(&fixture).len(), 1);
+            backfill(&fixture).adopt().run().succeeds();
+            backfill(&fixture).run().succeeds();
+            assert_eq!(result(&fixture).len(), 3);
+
+            backfill(&fixture).force().run().succeeds();
+            assert_eq!(result(&fixture).len(), rows);
+        }
+    }
+}
+
+#[test]
+fn a_corrected_file_shrinks_an_interval_through_a_step() {
+    let fixture = load_fixture(&VISITS.replace("visits.csv", "in/${start}.csv"));
+    fixture.write("in/2026-01-02.csv", "id,day\n3,2026-01-02\n");
+    let other_day = fixture.request().backfill("2026-01-02", "2026-01-02");
+    other_day.run().succeeds();
+
+    for (visits, rows) in [
+        ("id,day\n1,2026-01-01\n2,2026-01-01\n", 3),
+        ("id,day\n2,2026-01-01\n", 2),
+        ("id,day\n", 1),
+    ] {
+        fixture.write("in/2026-01-01.csv", visits);
+        backfill(&fixture).run().succeeds();
+        assert_eq!(result(&fixture).len(), rows);
+    }
 }

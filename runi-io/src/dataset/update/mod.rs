@@ -284,7 +284,7 @@ impl StateUpdate {
         state.set_version(data_version, origin);
         state.tombstones = self.next_tombstones(current)?;
         state.validation = self.next_validation(current, changes);
-        self.update_writers(&mut state, current, replaces_all_rows);
+        self.update_writers(&mut state, current, changes, replaces_all_rows);
         Ok(state)
     }
 
@@ -669,7 +669,7 @@ impl StateUpdate {
             && !load.is_forced;
         let versions = previous.input_versions.zip(record.input_versions);
         let has_same_sources = previous.has_same_sources(record.code, record.sources());
-        let is_corrected = previous.is_corrected_by(record) && !spec.reads_empty_step();
+        let is_corrected = previous.is_corrected_by(record);
 
         let rows = changes.rows.deleted;
         if !is_checked || rows == 0 || is_corrected || previous.has_same_inputs(record) {

@@ -3,7 +3,9 @@
 use super::{BatchKind, BatchLoad, LoadChange, StateUpdate};
 use crate::dataset::baseline::RecordedLoads;
 use crate::dataset::provenance::{CodeEdit, OlderCode};
-use crate::dataset::{DatasetState, Fingerprint, LoadRecord, RowIntegrity, WriterState};
+use crate::dataset::{
+    DatasetState, Fingerprint, LoadRecord, RowIntegrity, TargetChanges, WriterState,
+};
 use runi_model::interval::Interval;
 
 impl StateUpdate {
@@ -11,6 +13,7 @@ impl StateUpdate {
         &self,
         state: &mut DatasetState,
         current: Option<&DatasetState>,
+        changes: &TargetChanges,
         replaces_all_rows: bool,
     ) {
         let Self { spec, baseline, .. } = self;
@@ -28,6 +31,7 @@ impl StateUpdate {
                     self.forget_other_batching(&mut writer);
                 }
                 self.record_code(&mut writer, load, replaces_all_rows);
+                self.record_generation(&mut writer, changes);
                 self.record_batch(&mut writer, load);
                 self.record_steps(&mut writer, load);
                 writer.needs_repair = false;
@@ -120,6 +124,20 @@ impl StateUpdate {
         }
         if spec.adopts() {
             self.adopt_intervals(writer, load);
+        }
+    }
+
+    /// See [`WriterState::generations`]. The `writer` must not have the load yet.
+    fn record_generation(&self, writer: &mut WriterState, changes: &TargetChanges) {
+        let is_tracked = self.spec.deletes.protects_intervals && self.written_batch().is_some();
+        let Some(interval) = self.spec.interval.filter(|_| is_tracked) else {
+            return;
+        };
+
+        let previous = writer.intervals.get(&interval);
+        if previous.is_none_or(|previous| changes.rows.deleted < previous.rows) {
+            let generation = Fingerprint::of([self.commit]);
+            writer.generations.insert(interval, generation);
         }
     }
 

@@ -240,6 +240,16 @@ impl EndpointArguments<'_, '_> {
             }
         }
 
+        let since = self.values.get("since");
+        if shape.deleted.is_some() && since.is_some_and(|since| since.text != "last") {
+            self.report_at(
+                "deleted",
+                "`deleted=` has no effect, because a cursor column cannot see deleted rows"
+                    .to_owned(),
+                "write `since=last` to read the change data feed, or remove `deleted=`",
+            );
+        }
+
         DataLocation {
             shape: Box::new(shape),
             ..location
