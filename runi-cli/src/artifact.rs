@@ -72,7 +72,7 @@ pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, Co
             errors,
             sources,
         }) => {
-            let exit = workspace::exit_for_errors(&errors);
+            let exit = Exit::for_errors(&errors);
             let report = CheckReport {
                 diagnostics: errors,
                 sources,

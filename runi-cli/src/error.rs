@@ -173,7 +173,12 @@ impl From<ArtifactError> for CommandError {
             | ArtifactError::MissingFeature(_)
             | ArtifactError::Io { .. } => Exit::Environment,
         };
-        Self::new(exit, error.to_string()).explained_if(error.code().map(|code| code.id))
+
+        let mut converted = Self::new(exit, error.to_string());
+        if matches!(error, ArtifactError::AlreadyPublished { .. }) {
+            converted = converted.hint("each release needs a new `version` in Runi.toml");
+        }
+        converted.explained_if(error.code().map(|code| code.id))
     }
 }
 

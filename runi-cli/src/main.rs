@@ -18,6 +18,7 @@ mod keys;
 mod live;
 mod logging;
 mod login;
+mod new_files;
 #[cfg_attr(not(feature = "cluster"), path = "node/disabled.rs")]
 mod node;
 mod packages;
@@ -128,6 +129,13 @@ fn run_command(slice: Option<SliceRequest>) -> ExitCode {
             // A signal must not find the directory half created.
             let _deferred = runi_state::defer_exit();
             scratch::create();
+        }
+
+        // These commands publish nothing, so they also work in a read-only workspace.
+        if matches!(cli.command, Command::Show(_) | Command::Test(_))
+            && let Some(directory) = scratch::path()
+        {
+            runi_io::temp::set_fallback_root(directory);
         }
     }
     cli.global.slice = slice.map(Arc::new);

@@ -34,6 +34,11 @@ pub(crate) fn create() {
     }
 }
 
+/// The directory, if [`create`] has succeeded.
+pub(crate) fn path() -> Option<&'static Path> {
+    SCRATCH.get().map(|(path, _)| path.as_path())
+}
+
 /// Removes the directory with its content. Call this just before the process exits.
 pub(crate) fn remove() {
     let Some((path, _)) = SCRATCH.get() else {

@@ -16,7 +16,7 @@ use runi_io::secret::SecretOrigins;
 use runi_lang::workspace::{
     CheckReport, MissingRequirements, OpenError, RunnableScenarios, WorkingCopy, Workspace,
 };
-use runi_model::diagnostic::{Diagnostic, Severity, render};
+use runi_model::diagnostic::{Severity, render};
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
 use runi_model::ir::{DataLocation, Pipeline, StorageFormat};
 use runi_model::sql::SqlEngine;
@@ -91,7 +91,7 @@ pub(crate) fn select_pipelines(
     if selected.is_ready() {
         Ok((workspace, selected.pipelines))
     } else {
-        Err(CommandError::reported(exit_for_errors(&selected.errors)))
+        Err(CommandError::reported(Exit::for_errors(&selected.errors)))
     }
 }
 
@@ -334,26 +334,12 @@ pub(crate) fn count_problems(report: &CheckReport) -> String {
 
 pub(crate) fn exit_code(report: &CheckReport, deny_warnings: bool) -> Exit {
     if report.has_errors() {
-        exit_for_errors(&report.diagnostics)
+        Exit::for_errors(&report.diagnostics)
     } else if deny_warnings && report.count(Severity::Warning) > 0 {
         Exit::Problems
     } else {
         Exit::Ok
     }
-}
-
-/// The exit code for compile errors. An unreadable file takes precedence, because it may have
-/// caused the other errors.
-pub(crate) fn exit_for_errors(errors: &[Diagnostic]) -> Exit {
-    if errors.iter().any(is_unreadable) {
-        Exit::Environment
-    } else {
-        Exit::Problems
-    }
-}
-
-fn is_unreadable(error: &Diagnostic) -> bool {
-    error.code == UNREADABLE_FILE.id
 }
 
 /// Checks that all files whose names end with `extension` could be read.
@@ -364,7 +350,7 @@ pub(crate) fn require_readable(report: &CheckReport, extension: &str) -> Result<
     match report
         .diagnostics
         .iter()
-        .find(|error| is_unreadable(error) && error.span.path.ends_with(extension))
+        .find(|error| error.code == UNREADABLE_FILE.id && error.span.path.ends_with(extension))
     {
         Some(error) => Err(CommandError::unreadable(error)),
         None => Ok(()),

@@ -67,7 +67,7 @@ impl Error {
         let exit = match self {
             Self::Open(error) => Exit::from(error),
             Self::Select(error) => Exit::from(error),
-            Self::Compile { .. } => Exit::Problems,
+            Self::Compile { diagnostics, .. } => Exit::for_errors(diagnostics),
             Self::Backfill(BackfillError::Engine(error)) => Exit::from(error.category()),
             Self::Backfill(_) | Self::NoStream => Exit::Usage,
             Self::Recovery(error) => Exit::from(error.category()),

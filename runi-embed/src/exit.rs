@@ -3,6 +3,8 @@
 use runi_io::ErrorCategory;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
+use runi_model::diagnostic::Diagnostic;
+use runi_model::diagnostics::workspace::UNREADABLE_FILE;
 use std::process::ExitCode;
 
 /// The result of a command, which determines the exit code.
@@ -40,6 +42,17 @@ impl Exit {
             .into_iter()
             .find(|exit| *exit as u32 == code)
             .unwrap_or(Self::Environment)
+    }
+
+    /// The exit code for compile errors. An unreadable file takes precedence, because it may have
+    /// caused the other errors.
+    #[must_use]
+    pub fn for_errors(errors: &[Diagnostic]) -> Self {
+        if errors.iter().any(|error| error.code == UNREADABLE_FILE.id) {
+            Self::Environment
+        } else {
+            Self::Problems
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use runi_embed::{
     Error, Job, Project, Resolution, RunCommand, RunRequest, RunnerEvent, RunnerSummary,
     describe_notice,
 };
+use runi_model::diagnostics::workspace::unreadable_file;
 use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
@@ -227,6 +228,16 @@ fn a_given_secret_replaces_its_environment_variable() {
     let with_key = project(&directory).secret("secret://orders/key", vec![b'k'; 32]);
     run(&compile(&with_key, "masked")).unwrap();
     assert!(!read(&directory, "out/masked.csv").contains("ann@"));
+}
+
+#[test]
+fn an_unreadable_file_is_a_problem_of_the_environment() {
+    let error = Error::Compile {
+        diagnostics: vec![unreadable_file("features/orders.dsl", "permission denied")],
+        rendered: String::new(),
+    };
+
+    assert_eq!(error.exit_code(), 4);
 }
 
 #[test]

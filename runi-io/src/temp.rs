@@ -16,6 +16,7 @@ use std::ffi::OsStr;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use uuid::Uuid;
 
 /// The name of directories for temporary files. Sources skip them, because the name starts with a
@@ -25,6 +26,45 @@ pub const DIRECTORY: &str = ".runi-tmp";
 /// The number of attempts when another process removes the directory or locks the file
 /// concurrently.
 pub const MAX_ATTEMPTS: usize = 32;
+
+/// See [`set_fallback_root`].
+static FALLBACK_ROOT: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes this process keep its temporary files and commit journals in `directory` if the workspace
+/// is read-only. The caller must make the directory private, and remove it.
+///
+/// No other run recovers or sweeps these files, so the process must not publish any outputs.
+pub fn set_fallback_root(directory: &Path) {
+    FALLBACK_ROOT.get_or_init(|| directory.to_owned());
+}
+
+/// Creates `.runi/NAME` for files that only exist during a run. See [`set_fallback_root`] for a
+/// read-only workspace.
+pub(crate) fn work_directory(root: &Path, name: &str) -> Result<PathBuf, StorageError> {
+    let created = state::create_directory(root, name);
+    let Some(fallback) = FALLBACK_ROOT.get() else {
+        return Ok(created?);
+    };
+
+    let is_denied = |error: &io::Error| {
+        matches!(
+            error.kind(),
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+        )
+    };
+    let is_read_only = match &created {
+        // The directory may be left from a time when the workspace was writable.
+        Ok(path) => tempfile::tempfile_in(path).is_err_and(|error| is_denied(&error)),
+        // A rejected symbolic link has the same kind, but is not an error of the operating system.
+        Err(error) => is_denied(&error.source) && error.source.raw_os_error().is_some(),
+    };
+
+    if is_read_only {
+        Ok(state::create_directory(fallback, name)?)
+    } else {
+        Ok(created?)
+    }
+}
 
 /// Returns the directory for the temporary files of `target_dir`, and creates it if necessary.
 pub(crate) fn directory(target_dir: &Path) -> io::Result<PathBuf> {
@@ -157,7 +197,7 @@ pub struct TempList {
 impl TempList {
     /// `root` must be resolved, like the paths of the files.
     pub fn create(root: &Path) -> Result<Self, StorageError> {
-        let (path, file) = create_locked(&state::create_directory(root, "tmp")?, File::try_lock)?;
+        let (path, file) = create_locked(&work_directory(root, "tmp")?, File::try_lock)?;
         Ok(Self {
             root: root.to_owned(),
             path,
@@ -208,7 +248,7 @@ impl TempDirectory {
             .canonicalize()
             .map_err(StorageError::io("read", root))?;
         let mut list = TempList::create(&root)?;
-        let target_dir = state::create_directory(&root, "tmp")?;
+        let target_dir = work_directory(&root, "tmp")?;
         let path = target_dir
             .join(DIRECTORY)
             .join(Uuid::now_v7().simple().to_string());

@@ -11,7 +11,7 @@ use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
 use runi_io::secret::SecretOrigin;
 use runi_model::ir::{
-    DataLocation, NodeId, NodeKind, Pipeline, RowRoute, SinkNode, StorageFormat, WriteMode,
+    DataLocation, NodeId, NodeKind, Pipeline, RowRoute, StorageFormat, WriteMode,
 };
 use runi_model::record::RunRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,16 +187,8 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     pipeline
         .sinks
         .retain(|sink| sink.route != RowRoute::Invalid);
-    let quarantine = pipelines::sink(
-        INVALID,
-        NodeId(0),
-        DataLocation::new("", StorageFormat::Arrow),
-        Vec::new(),
-    );
-    pipeline.sinks.push(SinkNode {
-        route: RowRoute::Invalid,
-        ..quarantine
-    });
+    let nowhere = DataLocation::new("", StorageFormat::Arrow);
+    pipeline.sinks.push(pipelines::quarantine(INVALID, nowhere));
 
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {

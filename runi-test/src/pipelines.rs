@@ -91,6 +91,14 @@ pub(crate) fn sink(
     }
 }
 
+/// A sink that replaces its target with the quarantined rows.
+pub(crate) fn quarantine(name: &str, location: DataLocation) -> SinkNode {
+    SinkNode {
+        route: RowRoute::Invalid,
+        ..sink(name, NodeId(0), location, Vec::new())
+    }
+}
+
 /// Nullable, unmasked sink columns for a schema.
 pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
     let columns = schema.columns.iter().cloned();

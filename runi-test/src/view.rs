@@ -1,6 +1,6 @@
 //! Previews rows by running a pipeline up to one of its steps, or by reading one of its outputs.
 
-use crate::capture::CaptureError;
+use crate::capture::{CaptureError, INVALID};
 use crate::labels::sensitive_columns;
 use crate::limits::read_output;
 use crate::pipelines;
@@ -192,7 +192,11 @@ fn write(
         .take(node.id.index() + 1)
         .cloned()
         .collect();
-    let shown = masked(pipeline, nodes, node, limit, file.clone());
+    let mut shown = masked(pipeline, nodes, node, limit, file.clone());
+
+    // Without a sink for them, invalid rows would stay in the workspace's default quarantine.
+    let invalid = pipelines::location(dir.path(), "invalid.arrow", StorageFormat::Arrow);
+    shown.sinks.push(pipelines::quarantine(INVALID, invalid));
 
     // One worker keeps the rows in their order.
     let workers = if limit.is_some() {

@@ -5,7 +5,6 @@ use crate::comparison::{self, RowComparisonArgs, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
 use crate::shell::{Shell, StatusTone};
-use crate::workspace::exit_for_errors;
 use clap::{Args, ValueEnum};
 use runi_diff::DiffRequest;
 use runi_diff::render::{MarkdownOptions, github, json, markdown, sarif};
@@ -135,7 +134,7 @@ pub(super) fn exec(
     }
 
     if diff.is_denied() {
-        return Ok(exit_for_errors(&diff.all_problems()));
+        return Ok(Exit::for_errors(&diff.all_problems()));
     }
     let differs = diff.differs() || !diff.uncompared().is_empty();
     Ok(if differs && args.exit_on == ExitOn::Differences {

@@ -3,6 +3,7 @@
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
+use crate::new_files::NewFiles;
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand, ValueEnum};
@@ -10,6 +11,7 @@ use runi_diff::edit::with_plugin;
 use runi_lang::workspace::manifest::{PLUGINS, is_package_name};
 use runi_lang::workspace::plugin;
 use runi_plugin::{ALLOW_PLUGINS, WIT};
+use std::path::Path;
 
 macro_rules! template {
     ($path:literal) => {
@@ -124,18 +126,7 @@ impl PluginCommand {
             template!("feature.dsl").replace("NAME", name),
         ));
 
-        let write = |(path, text): &(String, String)| {
-            files::write(
-                &runi_state::path_without_links(&root, path)
-                    .map_err(CommandError::io("use", path))?,
-                text,
-            )
-        };
-        files::change_manifest(
-            &root,
-            |text| with_plugin(text, name),
-            || new.iter().try_for_each(write),
-        )?;
+        add_plugin(global, &root, name, &new)?;
 
         shell.status(
             StatusTone::Good,
@@ -155,4 +146,33 @@ impl PluginCommand {
         shell.help(&format!("run `{first} && runi test`"));
         Ok(Exit::Ok)
     }
+}
+
+/// Writes the `new` files, given as paths and texts, and declares the plugin in `Runi.toml`. If the
+/// plugin cannot be declared, the files are removed.
+fn add_plugin(
+    global: &GlobalArgs,
+    root: &Path,
+    name: &str,
+    new: &[(String, String)],
+) -> Result<(), CommandError> {
+    let mut created = NewFiles::default();
+    let write_files = || {
+        new.iter().try_for_each(|(path, text)| {
+            let path = runi_state::path_without_links(root, path)
+                .map_err(CommandError::io("use", path))?;
+            created
+                .write(&path, text)
+                .map_err(CommandError::io("write", &path))
+        })
+    };
+    let changed = files::change_manifest(root, |text| with_plugin(text, name), write_files);
+
+    // A write can also fail after it has replaced `Runi.toml`.
+    if changed.is_ok()
+        || workspace::open(global).is_ok_and(|found| found.manifest().plugins.contains_key(name))
+    {
+        created.keep();
+    }
+    changed
 }

@@ -79,7 +79,7 @@ pub(super) fn exec(
         shell,
     )?;
     if !selected.is_ready() {
-        return Ok(workspace::exit_for_errors(&selected.errors));
+        return Ok(Exit::for_errors(&selected.errors));
     }
 
     let root = workspace::root(global)?;

@@ -6,6 +6,7 @@ use super::runs::trigger::target;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
+use crate::new_files::NewFiles;
 use crate::render::text::{number, plural, table};
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
@@ -23,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
@@ -432,16 +432,9 @@ fn already_exists(path: &Path) -> CommandError {
 
 /// Writes a new file. Never overwrites an existing one, which may contain corrections.
 fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
-    let mut options = std::fs::OpenOptions::new();
+    let mut created = NewFiles::default();
     // A herd can allow raw rows in the quarantine.
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    match options
-        .create_new(true)
-        .write(true)
-        .open(path)
-        .and_then(|mut file| file.write_all(lines.as_bytes()))
-    {
+    match created.write_private(path, lines).map(|()| created.keep()) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
             Err(already_exists(path))
         }

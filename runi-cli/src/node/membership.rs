@@ -71,13 +71,14 @@ pub(crate) fn leave(
 fn restore_source(args: &RestoreArgs, global: &GlobalArgs) -> Result<RestoreSource, CommandError> {
     let resolve = |path| global.directory().join(path);
     let path = resolve(&args.source);
+    let metadata = std::fs::metadata(&path).map_err(CommandError::io("read", &path))?;
 
     let key = match (&args.identity, &args.passphrase_file) {
         (Some(identity), _) => Some(BackupKey::IdentityFile(resolve(identity))),
         (_, Some(file)) => Some(BackupKey::Passphrase(read_passphrase(&resolve(file))?)),
         (None, None) => None,
     };
-    match (path.is_dir(), key) {
+    match (metadata.is_dir(), key) {
         (true, None) => Ok(RestoreSource::StateDirectory(path)),
         (false, Some(key)) => Ok(RestoreSource::Backup { file: path, key }),
         (true, Some(_)) => Err(CommandError::usage(format!(

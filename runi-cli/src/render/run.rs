@@ -5,6 +5,7 @@ use crate::render::text::{bytes, duration, indent, number, plural, table};
 use crate::render::{distribution, drift};
 use crate::shell::{StatusTone, status_line};
 use runi_model::diagnostics::changes::SLOT_GROWS;
+use runi_model::diagnostics::run::INCOMPLETE_COMMIT;
 use runi_model::ir::{Pipeline, RowRoute};
 use runi_model::record::{
     AlertRecord, DriftRecord, NotWritten, RowChanges, RuleCount, RunRecord, RunStatus, StageKind,
@@ -35,7 +36,7 @@ pub(crate) fn run_line(pipeline: &Pipeline, record: &RunRecord) -> String {
         total.deleted += changes.deleted;
     }
 
-    let counts: Vec<String> = [
+    let mut counts: Vec<String> = [
         (total.inserted, "inserted"),
         (total.updated, "updated"),
         (total.deleted, "deleted"),
@@ -45,6 +46,11 @@ pub(crate) fn run_line(pipeline: &Pipeline, record: &RunRecord) -> String {
     .filter(|(count, _)| *count > 0)
     .map(|(count, word)| format!("{} {word}", number(count)))
     .collect();
+    if let Some(error) = &record.error
+        && error.code == INCOMPLETE_COMMIT.id
+    {
+        counts.insert(0, "partly published".to_owned());
+    }
     let counts = if counts.is_empty() {
         "no changes".to_owned()
     } else {

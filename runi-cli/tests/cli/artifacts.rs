@@ -494,7 +494,7 @@ fn a_published_version_never_changes() {
     assert!(registry.text("orders/index.json").contains(digest));
     assert!(registry.contents("") == contents);
     change("@range(min=0)", "@range(min=0, max=1000000)", "1.0.0");
-    publish(1).stderr_has(&["E1105", "1.0.0 was already published"]);
+    publish(1).stderr_has(&["E1105", "1.0.0 was already published", "a new `version`"]);
     change("max=1000000", "max=1000001", "1.0.1");
     publish(1).stderr_has(&["E1106", "version = \"2.0.0\""]);
     assert!(registry.contents("") == contents);
@@ -585,10 +585,23 @@ fn assert_downgrades_must_be_explicit(user: &User, space: &Space, artifact: &str
     )
     .exits(0);
     let hidden = old.path("orders");
+    // A preview of the older version is not a rollback.
+    let pinned = format!("{}:1.0.0", text(&hidden));
+    for preview in ["--dry-run", "--full-refresh"] {
+        let args = [
+            "run",
+            "--artifact",
+            &pinned,
+            "--policy",
+            "trusted.toml",
+            preview,
+        ];
+        user.runi(&production, &args).exits(0);
+    }
     run(text(&hidden))
         .exits(1)
         .stderr_has(&["2.0.0 ran here before"]);
-    run(&format!("{}:1.0.0", text(&hidden))).exits(0);
+    run(&pinned).exits(0);
     run(text(&hidden)).exits(0);
 }
 

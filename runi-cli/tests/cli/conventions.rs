@@ -189,6 +189,43 @@ fn a_closed_pipe_causes_no_crash() {
 
 #[cfg(target_os = "linux")]
 #[test]
+fn show_and_test_work_in_a_read_only_workspace() {
+    use crate::support::{skip, unprivileged_command};
+
+    let (fresh, used) = (Space::orders(), Space::orders());
+    let probe = unprivileged_command(&fresh, &["--version"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return skip("`setpriv` is not installed");
+    }
+    used.runi(&["run"]).exits(0);
+    let (home, temporary) = (Space::empty(), Space::empty());
+
+    let cases: [(&Space, &[&str]); 4] = [
+        (&fresh, &["show", "AddSize"]),
+        (&fresh, &["test"]),
+        (&used, &["show", "sizes", "--output"]),
+        (&used, &["test"]),
+    ];
+    for (space, args) in cases {
+        let chmod = |mode: &str| {
+            let mut chmod = Command::new("chmod");
+            chmod.args(["-R", mode]).arg(space.root());
+            assert!(chmod.status().unwrap().success());
+        };
+        let mut command = unprivileged_command(space, args);
+        command.env("TMPDIR", temporary.root());
+
+        chmod("a-w");
+        let done = run_as_new_user(&mut command, &home, args);
+        chmod("u+w");
+
+        done.exits(0);
+        assert_eq!(std::fs::read_dir(temporary.root()).unwrap().count(), 0);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
 fn in_a_read_only_workspace_every_command_works_or_names_a_next_step() {
     use crate::support::{skip, unprivileged_command};
 

@@ -840,3 +840,48 @@ fn the_same_rows_from_a_renamed_source_are_not_added_again() {
     space.runi(&["run"]).exits(0);
     assert_eq!(space.table("out/table").len(), 1);
 }
+
+/// Runs a command whose writes fail as on a full disk once a file has `blocks` blocks.
+pub fn run_with_file_limit(space: &Space, blocks: u32, args: &[&str]) -> CommandResult {
+    let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$@\"");
+    let output = Command::new("sh")
+        .args(["-c", &script, "sh", env!("CARGO_BIN_EXE_runi")])
+        .args(args)
+        .current_dir(space.root())
+        .env_remove("RUNI_ENV")
+        .output()
+        .unwrap();
+    CommandResult::new(output, args)
+}
+
+#[test]
+fn a_failed_init_removes_only_what_it_created() {
+    let space = Space::empty();
+    space.write("shop/data/mine.csv", "id\n");
+
+    for directory in ["shop", "new/shop"] {
+        run_with_file_limit(&space, 0, &["init", directory]).exits(4);
+    }
+
+    assert_eq!(std::fs::read_dir(space.path("shop")).unwrap().count(), 1);
+    assert_eq!(space.text("shop/data/mine.csv"), "id\n");
+    assert!(!space.exists("new"));
+    space.runi(&["init", "shop"]).exits(0);
+}
+
+#[test]
+fn a_failed_plugin_new_can_be_retried() {
+    // The manifest is written last, and only it exceeds the higher limit.
+    let space = Space::orders();
+    let manifest = space.text("Runi.toml") + &"# padding\n".repeat(20_000);
+    space.write("Runi.toml", &manifest);
+    let args = ["plugin", "new", "scores"];
+
+    for blocks in [0, 128] {
+        run_with_file_limit(&space, blocks, &args).exits(4);
+
+        assert!(!space.exists("plugins") && !space.exists("features/scores.dsl"));
+        assert_eq!(space.text("Runi.toml"), manifest);
+    }
+    space.runi(&args).exits(0);
+}

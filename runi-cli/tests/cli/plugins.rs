@@ -446,6 +446,7 @@ fn an_environment_with_its_own_outputs_does_not_use_a_connector() {
     space
         .runi(&["run"])
         .exits(4)
+        .stdout_has(&["partly published"])
         .stderr_has(&["E0815", "nowhere.write"]);
     space.write(CODE, component("", &[]));
     space

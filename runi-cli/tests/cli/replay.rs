@@ -356,3 +356,18 @@ fn a_deleted_row_does_not_come_back() {
         .stderr_has(&["could bring back a deleted one"]);
     assert_eq!(orders(&space), ["1  1"]);
 }
+
+#[cfg(unix)]
+#[test]
+fn a_failed_export_leaves_no_file() {
+    let space = shop(NEW_FILES);
+    space.runi(&["run"]).exits(0);
+    let args = ["replay", "load", "--export", "edit.jsonl"];
+
+    crate::faults::run_with_file_limit(&space, 0, &args)
+        .exits(4)
+        .stderr_has(&["edit.jsonl"]);
+
+    assert!(!space.exists("edit.jsonl"));
+    space.runi(&args).exits(0);
+}

@@ -168,3 +168,12 @@ fn an_unclear_name_is_a_usage_error() {
         assert!(done.stderr.contains(message), "{}", done.stderr);
     }
 }
+
+#[test]
+fn invalid_rows_are_not_left_in_the_workspace() {
+    let space = space();
+
+    space.runi(&["show", "a.Large"]).exits(0);
+
+    assert!(!space.exists(".runi/quarantine"));
+}

@@ -122,7 +122,7 @@ impl CommitJournal {
         );
 
         let (path, mut file) =
-            create_locked(&state::create_directory(root, DIRECTORY)?, File::try_lock)?;
+            create_locked(&temp::work_directory(root, DIRECTORY)?, File::try_lock)?;
         let sync = |file: &File| {
             if decision.run.is_some() {
                 file.sync_all().and_then(|()| sync_parent(&path))

@@ -98,6 +98,9 @@ fn set(
     let mut settings: DocumentMut = text
         .parse()
         .map_err(|error| CommandError::usage(format!("`{}`: {error}", args.file.display())))?;
+    let environment_is_declared = settings
+        .get("env")
+        .is_some_and(|environments| environments.get(environment.as_str()).is_some());
     settings.retain(|table, _| ["keys", "policy"].contains(&table));
 
     let gitops = match args.gitops {
@@ -111,6 +114,7 @@ fn set(
         settings: settings.to_string(),
         trusted_root: trust.trusted_root.unwrap_or_default(),
         gitops: gitops.into(),
+        environment_is_declared,
     };
     let policy = cluster.call_and_warn(shell, async |client| {
         client.set_policy(request.clone()).await

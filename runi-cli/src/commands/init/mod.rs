@@ -7,13 +7,12 @@ mod workflow;
 
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
+use crate::new_files::NewFiles;
 use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::diagnostics::nearest;
 use runi_model::name::slug;
 use runi_model::release;
-use std::fs::OpenOptions;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
@@ -279,30 +278,22 @@ pub(super) fn print_created(path: &Path, files: usize, commands: &[&str], shell:
     shell.help(&format!("run `{}`", commands.join(" && ")));
 }
 
-/// Writes new files, given as paths in `target` and their texts.
+/// Writes new files, given as paths in `target` and their texts. Writes all or none, because a
+/// second attempt would reject a partial workspace.
 pub(super) fn write_files(
     target: &Path,
     files: impl IntoIterator<Item = (impl AsRef<Path>, impl AsRef<str>)>,
 ) -> Result<(), CommandError> {
-    // A second attempt would reject a partial workspace.
-    let _deferred = runi_state::defer_exit();
-    files
-        .into_iter()
-        .try_for_each(|(path, text)| write_new(&target.join(path), text.as_ref()))
-}
-
-/// Writes a file, unless it exists.
-fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
-    let fail = CommandError::io("write", path);
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(&fail)?;
+    let mut created = NewFiles::default();
+    for (path, text) in files {
+        let path = target.join(path);
+        created
+            .write(&path, text.as_ref())
+            .map_err(CommandError::io("write", &path))?;
     }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .open(path)
-        .map_err(&fail)?;
-    file.write_all(text.as_bytes()).map_err(&fail)
+
+    created.keep();
+    Ok(())
 }
 
 #[cfg(test)]

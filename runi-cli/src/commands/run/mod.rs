@@ -232,7 +232,7 @@ pub(super) fn exec(
             exports.count_recovered(&recovered.records);
             send_alerts(&selected, &root, &mut exports, shell);
         }
-        return Ok(workspace::exit_for_errors(&selected.errors));
+        return Ok(Exit::for_errors(&selected.errors));
     }
     workspace::print_warnings(global, &workspace, &selected, shell);
     if let Some(artifact) = &artifact
@@ -486,7 +486,9 @@ fn open_artifact(
         artifact.files()?,
         global.directory(),
     )));
-    record_last_version(&artifact, &workspace::root(global)?)?;
+    if !args.is_preview() {
+        record_last_version(&artifact, &workspace::root(global)?)?;
+    }
     Ok(Some(artifact))
 }
 

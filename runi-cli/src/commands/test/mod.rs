@@ -292,9 +292,7 @@ fn with_suite<T>(
                 shell,
             )?;
         }
-        return Err(CommandError::reported(workspace::exit_for_errors(
-            &selected.errors,
-        )));
+        return Err(CommandError::reported(Exit::for_errors(&selected.errors)));
     }
 
     if let Some(artifact) = artifact {

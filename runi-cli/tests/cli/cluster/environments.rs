@@ -316,3 +316,17 @@ fn an_environment_accepts_only_what_its_policy_trusts() {
         "{audit}"
     );
 }
+
+#[test]
+fn a_bad_path_is_reported_before_the_cluster_changes() {
+    let team = ledger();
+    let root = team.root();
+    let cluster = Cluster::start(root);
+
+    let add = ["cluster", "auth", "add", "mallory", "--out", "missing/file"];
+    cluster.rejects(root, &add, "cannot write");
+    let accounts = cluster.text(root, &["cluster", "auth", "list"]);
+    assert!(!accounts.contains("mallory"), "{accounts}");
+
+    cluster.rejects(root, &["cluster", "restore", "missing"], "cannot read");
+}

@@ -4,6 +4,8 @@ use super::{Cluster, errors};
 use crate::documents::{document, fences};
 use crate::support::{Space, git};
 
+const UNKNOWN_ENVIRONMENT: &str = "check that the name is right";
+
 #[test]
 fn the_example_in_the_readme_becomes_a_signed_deployment() {
     let readme = document("README.md");
@@ -40,7 +42,12 @@ fn the_example_in_the_readme_becomes_a_signed_deployment() {
         let arguments: Vec<&str> = arguments.split_whitespace().collect();
         let output = cluster.run(&root, &arguments);
         assert!(output.status.success(), "{command}\n{}", errors(&output));
+        assert!(!errors(&output).contains(UNKNOWN_ENVIRONMENT), "{command}");
     }
+
+    let misspelled = ["cluster", "policy", "set", "Runi.toml", "--env", "prdo"];
+    let output = cluster.run(&root, &misspelled);
+    assert!(errors(&output).contains(UNKNOWN_ENVIRONMENT));
 
     assert!(space.exists("shop/prod/out/revenue.parquet"));
     space

@@ -59,7 +59,7 @@ pub(super) async fn set_policy(
     let mut warnings = ResponseWarnings::default();
     let mut deployments = DEPLOYMENTS.values(&cluster.barn)?;
     deployments.retain(|deployment| slug(&deployment.environment) == environment);
-    if deployments.is_empty() {
+    if deployments.is_empty() && !request.environment_is_declared {
         warnings.extend([format!(
             "nothing is deployed in `{environment}` yet; check that the name is right"
         )]);

@@ -14,7 +14,7 @@ use runi_api::v1::{
     RemoveProviderRequest, RestoreAccessRequest, TrustProviderRequest,
 };
 use runi_sbom::SigningKey;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use token::{RevokeArgs, TokenArgs};
 
 #[derive(Debug, Subcommand)]
@@ -195,6 +195,21 @@ impl AuthCommand {
     }
 }
 
+/// Checks that a credentials file can be created, before the cluster issues a token for it.
+fn check_can_create(out: &Path) -> Result<(), CommandError> {
+    if out.symlink_metadata().is_ok() {
+        return Err(
+            CommandError::usage(format!("`{}` already exists", out.display()))
+                .hint("choose another name for `--out`"),
+        );
+    }
+
+    std::fs::File::create_new(out)
+        .map(drop)
+        .and_then(|()| std::fs::remove_file(out))
+        .map_err(CommandError::io("write", out))
+}
+
 fn add_account(
     args: &AccountAddArgs,
     cluster: &ClusterSession,
@@ -202,12 +217,7 @@ fn add_account(
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let out = global.directory().join(&args.out);
-    if out.exists() {
-        return Err(
-            CommandError::usage(format!("`{}` already exists", out.display()))
-                .hint("choose another name for `--out`"),
-        );
-    }
+    check_can_create(&out)?;
 
     let key = SigningKey::generate();
     let request = CreateAccountRequest {
@@ -218,12 +228,25 @@ fn add_account(
         signing_key: key.public().to_base64(),
     };
     let created = cluster.call(async |client| client.create_account(request.clone()).await)?;
+    let name = &args.name;
+    let leftover = if created.existed {
+        format!(
+            "the account `{name}` has received a new token; find it with \
+             `runi cluster auth tokens`, and revoke it with `runi cluster auth revoke ID`"
+        )
+    } else {
+        format!(
+            "the account `{name}` was created; remove it and its token with \
+             `runi cluster auth remove {name}`"
+        )
+    };
     cluster
         .login()
-        .for_account(created.token, Some(created.refresh_token), &key)?
-        .write_to(&out)?;
+        .for_account(created.token, Some(created.refresh_token), &key)
+        .and_then(|login| login.write_to(&out))
+        .map_err(|error| error.hint(leftover))?;
 
-    let (name, out) = (&args.name, out.display());
+    let out = out.display();
     if created.existed {
         let issued = format!("new credentials for the existing account `{name}` in `{out}`");
         shell.status(StatusTone::Good, "Created", &issued);

@@ -1,5 +1,6 @@
 //! `runi cluster auth token`, `tokens` and `revoke`: the tokens of an account.
 
+use super::check_can_create;
 use crate::cli::{DataFormat, GlobalArgs};
 use crate::cluster::ClusterSession;
 use crate::error::CommandError;
@@ -72,11 +73,8 @@ pub(crate) fn create(
         .out
         .as_ref()
         .map(|out| (global.directory().join(out), SigningKey::generate()));
-    if let Some((out, _)) = out.as_ref().filter(|(out, _)| out.exists()) {
-        return Err(
-            CommandError::usage(format!("`{}` already exists", out.display()))
-                .hint("choose another name for `--out`"),
-        );
+    if let Some((out, _)) = &out {
+        check_can_create(out)?;
     }
 
     // The new token cannot outlive this login, which may have only seconds left.
@@ -104,15 +102,20 @@ pub(crate) fn create(
         client.create_token(request.clone()).await
     })?;
 
+    let Token { id, expires, .. } = created.description.unwrap_or_default();
     match out {
         Some((out, key)) => cluster
             .login()
-            .for_account(created.token, None, &key)?
-            .write_to(&out)?,
+            .for_account(created.token, None, &key)
+            .and_then(|login| login.write_to(&out))
+            .map_err(|error| {
+                error.hint(format!(
+                    "the token was created; revoke it with `runi cluster auth revoke {id}`"
+                ))
+            })?,
         None => shell.print(&created.token),
     }
 
-    let Token { id, expires, .. } = created.description.unwrap_or_default();
     shell.status(
         StatusTone::Good,
         "Created",
