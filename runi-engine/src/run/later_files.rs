@@ -67,8 +67,10 @@ pub(super) fn check_later_files(
         && stages.any(|stage| stage.kind != StageKind::Source && stage.quarantined > 0);
 
     for (source, later) in read.later_files() {
-        let may_reread = read.rereads_later_files.get(&source) == Some(&true);
-        if later.skipped > 0 && !may_reread && !accepts_gaps {
+        // The files before one that is gone are skipped on purpose, which the notice reports.
+        let is_repeatable = read.rereads_later_files.get(&source) == Some(&true);
+        let skips_for_gone_file = is_repeatable && later.gone.is_some();
+        if later.skipped > 0 && !skips_for_gone_file && !accepts_gaps {
             let why = "they have not arrived in path order, or a sink replaces groups of rows";
             return Err(rewritten_error(pipeline, &source, &later, why));
         }

@@ -321,8 +321,9 @@ fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
     // No scenario uses the contract, so its producers are unknown.
     let unrelated = reads.replace("contract=TradeBrief", "contract=Trade");
     assert_eq!(decisions(&unrelated), [FindingDecision::Warned]);
-    let writes = reads
-        .replace("contract=TradeBrief", "contract=Trade")
+    let noted = "as trades\n  @step(name=N)\n    @do select id, symbol as note from trades\n";
+    let writes = unrelated
+        .replace("as trades\n", noted)
         .replace("out/a.csv\")", "out/a.csv\", contract=TradeBrief)");
     assert!(
         !decisions(&writes).contains(&FindingDecision::Warned),

@@ -538,7 +538,7 @@ fn a_rewritten_file_does_not_undo_the_changes_of_another_scenario() {
 
 Scenario: Patch
   @source(type=csv, path="patch.csv", contract=Item) as patch
-  @sink(type=delta, path="out/dst", contract=Item, mode=merge, allow_new_writer=true)
+  @sink(type=delta, path="out/dst", contract=Item, mode=merge)
 "#;
     fixture.write("features/patch.dsl", patch);
     fixture.write("patch.csv", format!("id,at,v\n1,{NOON},90\n"));

@@ -63,6 +63,8 @@ fn parse(
         ["runi", "table", "mask", ..] => return Ok(Some(Suggestion::MaskRows(writer, failed))),
         ["runi", "run", _, flags @ ..] => (Command::default(), flags),
         ["runi", "replay" | "explain", ..] => return Ok(None),
+        // This advice only applies to the outputs of a cluster, which a history does not have.
+        ["runi", "runs", "trigger", ..] => return Ok(None),
         ["runi", ..] => return Err(unknown()),
         flags if quoted.starts_with("--") => (failed, flags),
         _ => return Ok(None),
