@@ -519,7 +519,8 @@ def test_a_dead_grpc_collector_does_not_fail_a_run(trades):
 
 
 def test_lineage_events_are_valid(trades, member, lineage_schemas):
-    trades.run("run", OPENLINEAGE_PARENT_ID=PARENT_RUN)
+    # The cluster has masked the outputs with a key of its own.
+    trades.run("run", "--adopt", OPENLINEAGE_PARENT_ID=PARENT_RUN)
     fail_a_run(trades)
 
     events = eventually(
