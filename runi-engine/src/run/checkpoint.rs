@@ -32,7 +32,9 @@ use runi_model::diagnostics::quoted_list;
 use runi_model::diagnostics::run::{REFRESH_INPUT_MISSING, STATE_DIVERGED};
 use runi_model::document::DocumentVersion;
 use runi_model::glob::literal_prefix;
-use runi_model::ir::{NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{
+    NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat, WriteMode,
+};
 use runi_model::record::{BatchRecord, RunRecord};
 use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
@@ -415,13 +417,14 @@ impl ResumePoint {
         Err(refresh_error(&pipeline.slug, &inputs))
     }
 
-    /// Fails if a feed was read from the start, and a table may have rows that the source has lost.
+    /// Fails if a Delta source was read from the start, and a sink may have rows that it has lost.
     /// Such a read has no deletes, so these rows would stay forever. Nor does it have the earlier
     /// versions of updated rows, which may outrank the current ones in a merge with `order=`.
     ///
     /// A replica would even replace newer rows, so its rows must have come from the same table.
     ///
-    /// Without `deleted=`, a delete fails a run that continues the feed, so it must fail this one too.
+    /// Without `deleted=`, a delete fails a run that continues from the checkpoint, with or without
+    /// a change data feed, so it must fail this one too.
     fn check_deletes(
         &self,
         pipeline: &Pipeline,
@@ -438,13 +441,14 @@ impl ResumePoint {
             .filter(|(node, source)| source.only_new && self.read.version(&node.name).is_none());
         for (node, source) in snapshots {
             let current = added.sources.get(&node.name);
+            let is_table = source.location.format == StorageFormat::Delta;
             let is_feed = self.read.is_feed(&node.name);
 
             for sink in pipeline.sinks.iter().filter(|it| datasets.keeps_keys(it)) {
                 let needs_changes = source.location.shape.deleted.is_some()
                     || is_feed && ranks_rows(pipeline, datasets, sink, &node.name);
                 let overrides = is_feed && overrides_order(pipeline, datasets, sink, &node.name);
-                if !needs_changes && !is_feed {
+                if !needs_changes && !is_table {
                     continue;
                 }
 
@@ -759,8 +763,8 @@ pub(super) fn refresh_error(slug: &str, inputs: &str) -> EngineError {
     })
 }
 
-/// Whether a feed without `deleted=` may have lost rows since one of the `earlier` checkpoints of a
-/// table. A table that has never followed a Delta table has no deletes to miss.
+/// Whether a source without `deleted=` may have lost rows since one of the `earlier` checkpoints of
+/// a table. A table that has never followed a Delta table has no deletes to miss.
 fn may_skip_deletes(
     context: &RunContext,
     name: &str,
@@ -788,7 +792,7 @@ fn may_skip_deletes(
         ..SourceSpec::of(name, &source.location, contract, &context.root)
     };
 
-    // Opening a feed computes its net changes, which fails for a delete and for a gap in the log.
+    // Opening the source computes its changes, which fails for a delete and for a gap in the log.
     match context.connectors.read(&spec, &ReadOptions::default()) {
         Ok(_) => Ok(false),
         Err(StorageError::BadInput { .. }) => Ok(true),

@@ -171,10 +171,11 @@ def test_a_reread_never_skips_a_delete(runi, tmp_path, cause):
     assert replica.rows("copy") == replica.rows("t")
 
 
+@pytest.mark.parametrize("configuration", [FEED, None], ids=["feed", "no feed"])
 @pytest.mark.parametrize("cause", ["recreated source", "new sink"])
-def test_a_reread_never_ignores_a_delete(runi, tmp_path, cause):
+def test_a_reread_never_ignores_a_delete(runi, tmp_path, cause, configuration):
     replica = Replica(runi, tmp_path, "", "mode=merge")
-    replica.put(range(3), configuration=FEED)
+    replica.put(range(3), configuration=configuration)
     replica.run("run")
 
     if cause == "new sink":
@@ -182,13 +183,25 @@ def test_a_reread_never_ignores_a_delete(runi, tmp_path, cause):
         replica.add_sink("mode=merge")
     else:
         shutil.rmtree(tmp_path / "t")
-        replica.put([0, 2], configuration=FEED)
+        replica.put([0, 2], configuration=configuration)
         replica.assert_fails("merge_schema=True")
     replica.assert_fails("skips its deletes")
 
     replica.run("run", "copy", "--accept-gaps")
     replica.run("run")
     assert [row["id"] for row in replica.rows("copy")] == [0, 1, 2]
+
+
+def test_a_new_sink_catches_up_with_a_table_that_has_no_feed(runi, tmp_path):
+    replica = Replica(runi, tmp_path, "", "mode=merge")
+    replica.put(range(3))
+    replica.run("run")
+    replica.put([9], mode="append")
+
+    replica.add_sink("mode=merge")
+
+    replica.assert_catches_up()
+    assert replica.rows("other") == replica.rows("t")
 
 
 def test_a_new_sink_catches_up_with_a_feed_that_has_no_deletes(runi, tmp_path):
