@@ -10,6 +10,10 @@ use super::outputs::{OutputPair, declared_contract, outputs_of};
 use super::text::{base_name, listed};
 use runi_model::compatibility::rules::{P005, P008};
 use runi_model::contract::Mask;
+use runi_model::diagnostics::run::{
+    CHANGE_TOO_LATE, DELETE_REJECTED, LAYOUT_CHANGED, SINK_REJECTED, SOURCE_REPLACED,
+    STATE_DIVERGED,
+};
 use runi_model::ir::{
     Pipeline, SinkColumn, SinkNode, SourceOrigin, StorageFormat, WriteMode, is_interval_template,
 };
@@ -189,7 +193,7 @@ fn writer_conflict(
     } else {
         has_other_workspace && !has_same_code(output.old_plan, plan)
     };
-    fails.then(|| Conflict::new("E0841", reason, Remedy::Adopt))
+    fails.then(|| Conflict::new(STATE_DIVERGED.id, reason, Remedy::Adopt))
 }
 
 /// The changes that a table rejects, or that would delete its history.
@@ -200,7 +204,11 @@ fn table_conflicts(output: &OutputPair<'_>) -> Vec<Conflict> {
     let is_history = |sink: &SinkNode| matches!(sink.mode, WriteMode::History { .. });
     if is_history(old) && !is_history(new) {
         let reason = "the new mode would not preserve its versions, which a reload also deletes";
-        conflicts.push(Conflict::new("E0842", reason, Remedy::FullRefresh));
+        conflicts.push(Conflict::new(
+            DELETE_REJECTED.id,
+            reason,
+            Remedy::FullRefresh,
+        ));
     }
     if !(old.location.format.is_versioned() && new.location.format.is_versioned()) {
         return conflicts;
@@ -208,7 +216,7 @@ fn table_conflicts(output: &OutputPair<'_>) -> Vec<Conflict> {
 
     if old.partition != new.partition {
         let reason = "the partition columns changed";
-        conflicts.push(Conflict::new("E0822", reason, Remedy::NewTable));
+        conflicts.push(Conflict::new(SINK_REJECTED.id, reason, Remedy::NewTable));
     }
     for column in new.columns.iter().filter(|_| new.mode.is_incremental()) {
         let Some(stored) = stored_column(output, &column.name) else {
@@ -217,7 +225,7 @@ fn table_conflicts(output: &OutputPair<'_>) -> Vec<Conflict> {
         if stored.mask == column.mask && has_other_delta_type(&stored.ty, &column.ty) {
             let (name, is, was) = (&column.name, &column.ty, &stored.ty);
             let reason = format!("`{name}` is now `{is}`, was `{was}`");
-            conflicts.push(Conflict::new("E0822", reason, Remedy::FullRefresh));
+            conflicts.push(Conflict::new(SINK_REJECTED.id, reason, Remedy::FullRefresh));
         }
     }
 
@@ -242,7 +250,13 @@ fn key_conflict(output: &OutputPair<'_>) -> Option<Conflict> {
         return None;
     }
 
-    let conflict = |reason: String| Some(Conflict::new("E0840", reason, Remedy::FullRefresh));
+    let conflict = |reason: String| {
+        Some(Conflict::new(
+            LAYOUT_CHANGED.id,
+            reason,
+            Remedy::FullRefresh,
+        ))
+    };
     let mut stored_names = BTreeSet::new();
     for name in key {
         match stored_column(output, name) {
@@ -272,7 +286,7 @@ fn key_conflict(output: &OutputPair<'_>) -> Option<Conflict> {
         && (has_other_order || unique_by.len() != key.len());
     loses_tombstones.then(|| {
         let reason = "its deletes, if any, were recorded for another key or ordering column";
-        Conflict::new("E0853", reason, Remedy::FullRefresh)
+        Conflict::new(CHANGE_TOO_LATE.id, reason, Remedy::FullRefresh)
     })
 }
 
@@ -293,7 +307,11 @@ fn mask_conflicts(output: &OutputPair<'_>, has_other_secret: bool) -> Vec<Confli
         } else {
             return None;
         };
-        Some(Conflict::new("E0840", format!("`{name}` {what}"), remedy))
+        Some(Conflict::new(
+            LAYOUT_CHANGED.id,
+            format!("`{name}` {what}"),
+            remedy,
+        ))
     };
     output.new.columns.iter().filter_map(conflict).collect()
 }
@@ -308,19 +326,22 @@ fn load_conflicts(output: &OutputPair<'_>) -> Vec<Conflict> {
 
     let has_intervals = old.interval.is_some() && new.interval.is_some();
     if has_intervals && !is_same_zone(old.interval_zone, new.interval_zone) {
-        add("E0841", "the time zone of its intervals changed");
+        add(STATE_DIVERGED.id, "the time zone of its intervals changed");
     }
     if output.new.mode != WriteMode::Append {
         return conflicts;
     }
 
     if old.has_checkpoints() != new.has_checkpoints() {
-        add("E0841", "`since=` was added or removed");
+        add(STATE_DIVERGED.id, "`since=` was added or removed");
     }
     if old.interval.is_some() != new.interval.is_some() {
-        add("E0841", "`@interval` was added or removed");
+        add(STATE_DIVERGED.id, "`@interval` was added or removed");
     } else if old.interval != new.interval && !is_interval_template(&output.new.location.path) {
-        add("E0841", "its new intervals can overlap the stored ones");
+        add(
+            STATE_DIVERGED.id,
+            "its new intervals can overlap the stored ones",
+        );
     }
 
     for (name, before, after) in source_pairs(old, new) {
@@ -334,9 +355,9 @@ fn load_conflicts(output: &OutputPair<'_>) -> Vec<Conflict> {
             && before.location.format.is_table()
             && after.location.format.is_table();
         if old_cursor != new_cursor {
-            add("E0846", &format!("`{name}` has another cursor"));
+            add(SOURCE_REPLACED.id, &format!("`{name}` has another cursor"));
         } else if new_cursor.is_some() && is_other_table {
-            add("E0846", &format!("`{name}` reads another table"));
+            add(SOURCE_REPLACED.id, &format!("`{name}` reads another table"));
         }
     }
 

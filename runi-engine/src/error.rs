@@ -5,6 +5,7 @@ use crate::run::Redelivery;
 use runi_ballista::{DistributedError, JoinError};
 use runi_io::sealed::SpillError;
 use runi_io::{BoxedError, ErrorCategory, StorageError};
+use runi_model::diagnostics::{run, streams, workspace};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
 use runi_sql::QueryError;
@@ -206,26 +207,26 @@ impl EngineError {
         match self {
             Self::Storage(error) => error.code(),
             Self::Sql(error) => error.code(),
-            Self::RuleFailed { .. } => "E0805",
-            Self::DuplicateKeys { .. } | Self::KeyInSeveralFiles { .. } => "E0852",
-            Self::SliceLost { .. } => "E0821",
-            Self::Distributed(DistributedError::JobFailed { .. }) => "E0881",
-            Self::Distributed(_) => "E0880",
-            Self::NotShared { .. } => "E0882",
-            Self::RowsLost { .. } => "E0807",
-            Self::Unreadable { .. } => "E0818",
-            Self::Cycle(_) => "E0613",
-            Self::RecordsGone { .. } => "E1801",
-            Self::StateNotKept { .. } => "E1802",
-            Self::SourceReplaced { .. } => "E0846",
-            Self::RowsAmbiguous { .. } | Self::RowsUnrecognized { .. } => "E0847",
-            Self::StoredLabelLost { .. } => "E0850",
-            Self::NotMaskable { .. } => "E0851",
-            Self::TooManyHeld { .. } => "E1803",
-            Self::HeldFilesFull { .. } => "E1804",
-            Self::TimedOut { .. } => "E0819",
-            Self::Interrupted => "E0810",
-            Self::ValidationVoid { .. } | Self::Other { .. } => "E0811",
+            Self::RuleFailed { .. } => run::RULE_FAILED.id,
+            Self::DuplicateKeys { .. } | Self::KeyInSeveralFiles { .. } => run::DUPLICATE_KEYS.id,
+            Self::SliceLost { .. } => run::SLICE_LOST.id,
+            Self::Distributed(DistributedError::JobFailed { .. }) => run::DISTRIBUTED_JOB_FAILED.id,
+            Self::Distributed(_) => run::EXECUTORS_UNAVAILABLE.id,
+            Self::NotShared { .. } => run::STORAGE_NOT_SHARED.id,
+            Self::RowsLost { .. } => run::ROWS_LOST.id,
+            Self::Unreadable { .. } => run::NOT_DECRYPTED.id,
+            Self::Cycle(_) => workspace::SCENARIO_CYCLE.id,
+            Self::RecordsGone { .. } => streams::RECORDS_GONE.id,
+            Self::StateNotKept { .. } => streams::CHECKPOINT_MISMATCH.id,
+            Self::SourceReplaced { .. } => run::SOURCE_REPLACED.id,
+            Self::RowsAmbiguous { .. } | Self::RowsUnrecognized { .. } => run::ROWS_AMBIGUOUS.id,
+            Self::StoredLabelLost { .. } => run::STORED_LABEL_LOST.id,
+            Self::NotMaskable { .. } => run::NOT_MASKABLE.id,
+            Self::TooManyHeld { .. } => streams::TOO_MANY_HELD.id,
+            Self::HeldFilesFull { .. } => streams::HELD_FILES_FULL.id,
+            Self::TimedOut { .. } => run::TIMED_OUT.id,
+            Self::Interrupted => run::INTERRUPTED.id,
+            Self::ValidationVoid { .. } | Self::Other { .. } => run::ENGINE_FAILED.id,
         }
     }
 

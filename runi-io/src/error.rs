@@ -1,6 +1,7 @@
 //! Storage errors, with stable codes.
 
 use crate::cause::{library_message, system_cause};
+use runi_model::diagnostics::{names, run, shapes};
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
@@ -290,26 +291,28 @@ impl StorageError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
+            Self::NoConnector { .. } | Self::NoConnection { .. } => {
+                names::CONNECTOR_NOT_AVAILABLE.id
+            }
             Self::Plugin { error, .. } => error.code(),
-            Self::Io { .. } | Self::System { .. } => "E0801",
+            Self::Io { .. } | Self::System { .. } => run::IO_FAILED.id,
             Self::External { code, .. } => code,
-            Self::NoInput { .. } => "E0802",
-            Self::BadInput { .. } => "E0803",
+            Self::NoInput { .. } => run::NO_INPUT.id,
+            Self::BadInput { .. } => run::BAD_INPUT.id,
             Self::BadShape { code, .. } => code,
-            Self::NotEncodable { .. } => "E2105",
-            Self::Drift { .. } => "E0804",
-            Self::Secret { .. } => "E0808",
-            Self::Busy { .. } | Self::ConcurrentRun { .. } => "E0809",
-            Self::Interrupted => "E0810",
-            Self::Other { .. } => "E0811",
-            Self::Unfinished(_) => "E0812",
-            Self::Changed { .. } => "E0813",
-            Self::Untrusted { .. } => "E0814",
-            Self::Incomplete { .. } => "E0815",
-            Self::Conflict { .. } => "E0816",
-            Self::NotLogged { .. } => "E0817",
-            Self::SinkRejected { .. } => "E0822",
+            Self::NotEncodable { .. } => shapes::NOT_ENCODABLE.id,
+            Self::Drift { .. } => run::DRIFTED.id,
+            Self::Secret { .. } => run::SECRET_NOT_FOUND.id,
+            Self::Busy { .. } | Self::ConcurrentRun { .. } => run::OUTPUT_BUSY.id,
+            Self::Interrupted => run::INTERRUPTED.id,
+            Self::Other { .. } => run::ENGINE_FAILED.id,
+            Self::Unfinished(_) => run::UNFINISHED_COMMIT.id,
+            Self::Changed { .. } => run::SOURCE_CHANGED.id,
+            Self::Untrusted { .. } => run::UNTRUSTED_JOURNAL.id,
+            Self::Incomplete { .. } => run::INCOMPLETE_COMMIT.id,
+            Self::Conflict { .. } => run::OUTPUT_CONFLICT.id,
+            Self::NotLogged { .. } => run::NOT_LOGGED.id,
+            Self::SinkRejected { .. } => run::SINK_REJECTED.id,
         }
     }
 

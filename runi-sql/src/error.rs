@@ -2,6 +2,7 @@
 
 use crate::FailureSite;
 use runi_io::{BoxedError, ErrorCategory, StorageError, system_cause};
+use runi_model::diagnostics::run::{ENGINE_FAILED, IO_FAILED, OUT_OF_MEMORY, QUERY_FAILED};
 use runi_plugin::PluginError;
 
 /// A failure to plan or run SQL. Messages never quote the values of rows.
@@ -51,10 +52,10 @@ impl QueryError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Query { .. } => "E0806",
-            Self::OutOfMemory { .. } => "E0820",
-            Self::System { .. } => "E0801",
-            Self::Other { .. } => "E0811",
+            Self::Query { .. } => QUERY_FAILED.id,
+            Self::OutOfMemory { .. } => OUT_OF_MEMORY.id,
+            Self::System { .. } => IO_FAILED.id,
+            Self::Other { .. } => ENGINE_FAILED.id,
             Self::Plugin(error) => error.code(),
         }
     }

@@ -9,6 +9,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::StreamDecoder;
 use runi_io::redaction::HIDDEN;
 use runi_io::{RETRY_HINT, StorageError};
+use runi_model::diagnostics::databases::NO_ADBC_DRIVER;
 use std::fmt;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::path::Path;
@@ -67,9 +68,10 @@ impl AdbcError {
     /// The error for a failed read of `address`.
     pub(crate) fn into_storage_error(self, address: &str) -> StorageError {
         match self {
-            Self::NotInstalled(_) | Self::NotLoadable { .. } => {
-                StorageError::environment("E2002", format!("cannot connect to `{address}`: {self}"))
-            }
+            Self::NotInstalled(_) | Self::NotLoadable { .. } => StorageError::environment(
+                NO_ADBC_DRIVER.id,
+                format!("cannot connect to `{address}`: {self}"),
+            ),
             Self::Io(error) if error.kind() == ErrorKind::Interrupted => StorageError::Interrupted,
             Self::Io(error) => StorageError::io("read", address)(error),
             Self::Driver(error) => {

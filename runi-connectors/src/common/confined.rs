@@ -5,6 +5,7 @@
 //! would block forever. The directory itself may be reached through links.
 
 use runi_io::{ErrorCategory, StorageError};
+use runi_model::diagnostics::run::BAD_INPUT;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
@@ -34,7 +35,7 @@ impl ConfinementError {
     /// The error for content that cannot be signed or verified.
     pub(crate) fn into_invalid_content(self) -> StorageError {
         self.into_storage(|message| StorageError::External {
-            code: "E0803",
+            code: BAD_INPUT.id,
             category: ErrorCategory::Data,
             message,
         })

@@ -9,7 +9,8 @@ use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use runi_http::RetryPolicy;
 use runi_io::source::PartitionOffsets;
 use runi_io::{RETRY_HINT, StorageError};
-use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE, NO_TLS};
+use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE};
+use runi_model::error::MissingFeature;
 use runi_model::ir::KafkaUrl;
 use runi_model::lock;
 use std::collections::BTreeMap;
@@ -115,12 +116,7 @@ impl KafkaCluster {
         registry: Option<Arc<SchemaRegistry>>,
     ) -> Result<Self, StorageError> {
         if (brokers.tls || brokers.sasl != "plain") && !cfg!(feature = "kafka-tls") {
-            let message = format!(
-                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; in \
-                 Runi's source directory, run \
-                 `cargo install --locked --path runi-cli --features kafka-tls`"
-            );
-            return Err(StorageError::environment(NO_TLS.id, message));
+            return Err(MissingFeature::new("kafka-tls", "TLS or SCRAM for Kafka").into());
         }
 
         let protocol = match (&brokers.user, brokers.tls) {

@@ -14,6 +14,7 @@ use super::session::{
 use super::values;
 use runi_io::StorageError;
 use runi_io::temp::TempDirectory;
+use runi_model::diagnostics::databases::NO_DUCKDB;
 use runi_model::ir::TableName;
 use runi_model::sql::{literal, quote_name};
 use runi_model::types::{DataType, TimeUnit};
@@ -73,7 +74,7 @@ impl DuckDbSession {
             .find(|path| path.is_absolute() && path.is_file());
         let path = path.ok_or_else(|| {
             StorageError::environment(
-                "E2001",
+                NO_DUCKDB.id,
                 format!(
                     "`{display_name}` needs the program `duckdb`, which is \
              not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a \

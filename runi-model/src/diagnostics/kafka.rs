@@ -6,6 +6,4 @@ codes! {
     ACCESS_DENIED = "E1902", "brokers-deny-access", Error;
     OFFSETS_GONE = "E1903", "offsets-gone", Error;
     REGISTRY_FAILED = "E1904", "schema-registry-failed", Error;
-    /// The binary was built without the cargo feature `kafka-tls`.
-    NO_TLS = "E1905", "kafka-without-tls", Error;
 }
