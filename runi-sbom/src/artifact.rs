@@ -11,7 +11,6 @@ use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -59,7 +58,7 @@ impl HashedFile {
         Self {
             path: path.to_owned(),
             size: bytes.len() as u64,
-            sha256: hex::encode(Sha256::digest(bytes)),
+            sha256: Digest::of(bytes).hex().to_owned(),
             blake3: blake3::hash(bytes).to_hex().to_string(),
         }
     }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use p256::ecdsa::signature::{Signer, Verifier};
 use p256::ecdsa::{DerSignature, VerifyingKey};
 use pkcs8::{DecodePrivateKey, DecodePublicKey, EncodePrivateKey, EncodePublicKey, LineEnding};
-use sha2::{Digest as _, Sha256};
+use ring::digest::{SHA256, digest};
 use std::fmt;
 use zeroize::Zeroizing;
 
@@ -138,13 +138,13 @@ impl PublicKey {
     /// The key hint in a bundle: the Base64-encoded SHA-256 digest of the DER encoding.
     #[must_use]
     pub fn hint(self) -> String {
-        BASE64.encode(Sha256::digest(self.to_der()))
+        BASE64.encode(digest(&SHA256, &self.to_der()))
     }
 
     /// The first 32 hex digits of the key's SHA-256 digest, for file names.
     #[must_use]
     pub fn fingerprint(self) -> String {
-        hex::encode(Sha256::digest(self.to_der()))
+        hex::encode(digest(&SHA256, &self.to_der()))
             .chars()
             .take(32)
             .collect()

@@ -6,8 +6,8 @@
 
 use crate::error::ArtifactError;
 use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, MANIFEST, OciIndex, OciManifest, PIPELINE};
+use ring::digest::{Context, SHA256};
 use runi_model::scalar::SemanticVersion;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -204,7 +204,7 @@ impl OciLayout {
 
     /// Verifies the size and the digest of a blob without keeping it in memory.
     pub(crate) fn check(&self, blob: &Descriptor) -> Result<(), ArtifactError> {
-        let mut hasher = Sha256::new();
+        let mut hasher = Context::new(&SHA256);
         let (size, ()) = self.stream_blob(blob, |part| hasher.update(part), |_| ())?;
         compare(blob, size, hasher)
     }
@@ -219,9 +219,11 @@ impl OciLayout {
         std::thread::scope(|scope| {
             let (sender, parts) = mpsc::sync_channel::<Vec<u8>>(8);
             let hash = move || {
-                parts
-                    .into_iter()
-                    .fold(Sha256::new(), |hasher, part| hasher.chain_update(part))
+                let mut hasher = Context::new(&SHA256);
+                for part in parts {
+                    hasher.update(&part);
+                }
+                hasher
             };
             let hashing = std::thread::Builder::new()
                 .spawn_scoped(scope, hash)
@@ -395,8 +397,8 @@ impl<R: Read, F: FnMut(&[u8])> Read for TeeReader<R, F> {
     }
 }
 
-fn compare(blob: &Descriptor, size: u64, hasher: Sha256) -> Result<(), ArtifactError> {
-    if size != blob.size || hex::encode(hasher.finalize()) != blob.digest.hex() {
+fn compare(blob: &Descriptor, size: u64, hasher: Context) -> Result<(), ArtifactError> {
+    if size != blob.size || hex::encode(hasher.finish()) != blob.digest.hex() {
         return Err(ArtifactError::damaged(
             blob.name(),
             format!("its content does not match its digest {}", blob.digest),

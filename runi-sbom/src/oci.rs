@@ -1,9 +1,9 @@
 //! The JSON documents of the
 //! [OCI image specification](https://github.com/opencontainers/image-spec), version 1.1.
 
+use ring::digest::{SHA256, digest};
 use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -29,7 +29,7 @@ pub struct Digest(String);
 impl Digest {
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        Self(hex::encode(Sha256::digest(bytes)))
+        Self(hex::encode(digest(&SHA256, bytes)))
     }
 
     /// The hex digits.
