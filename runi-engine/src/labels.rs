@@ -718,10 +718,16 @@ fn indirect_datasets(
     let root = &options.root;
     let real_root = root.canonicalize().unwrap_or_else(|_| root.clone());
     let spec = SourceSpec::of(&location.path, location, None, root);
+    let mut files = list_files(&spec).unwrap_or_default();
+    // One regular file stands for all others in its directory.
+    files.dedup_by(|file, kept| {
+        !file.is_link() && !kept.is_link() && file.path().parent() == kept.path().parent()
+    });
+
     let mut directories = BTreeSet::new();
-    for file in list_files(&spec).unwrap_or_default() {
-        let file = root.join(file.path());
-        let target = file.is_symlink().then(|| file.canonicalize().ok());
+    for listed in files {
+        let file = root.join(listed.path());
+        let target = listed.is_link().then(|| file.canonicalize().ok());
         let target = target.flatten();
         let directory = target.as_ref().unwrap_or(&file).parent();
         directories.extend(directory.map(Path::to_path_buf));

@@ -17,7 +17,13 @@ pub fn reject_metadata_files<'a>(
     spec: &SourceSpec<'_>,
     files: impl Iterator<Item = &'a Path>,
 ) -> Result<(), StorageError> {
-    for file in files {
+    // Searching the text is much faster than splitting 100,000 paths into their components.
+    let may_be_metadata = |file: &&Path| {
+        let text = file.to_string_lossy();
+        text.contains(DELTA_LOG) || text.contains(STATE_DIRECTORY)
+    };
+
+    for file in files.filter(may_be_metadata) {
         let below_root = file.strip_prefix(spec.root).unwrap_or(file);
         let why = if file.iter().any(|name| name == DELTA_LOG) {
             "matches the log of a Delta table, which can contain sensitive values; write \

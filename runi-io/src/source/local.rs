@@ -25,6 +25,7 @@ struct LocalFile {
     path: PathBuf,
     version: FileVersion,
     changed_at: Option<SystemTime>,
+    is_link: bool,
     /// Shared by all readers, because a wide Parquet file has one for each column.
     handle: Mutex<Weak<File>>,
 }
@@ -97,6 +98,10 @@ impl Blob for LocalFile {
 
     fn changed_at(&self) -> Option<SystemTime> {
         self.changed_at
+    }
+
+    fn is_link(&self) -> bool {
+        self.is_link
     }
 
     fn version(&self) -> Option<String> {
@@ -222,6 +227,7 @@ impl DataFile {
                 path,
                 version: FileVersion::new(file),
                 changed_at: changed_at(file, link),
+                is_link: link.is_symlink(),
             }),
         )
     }
@@ -256,7 +262,6 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
         paths = glob(spec)?;
     }
 
-    paths.par_sort_unstable();
     if paths.is_empty() {
         return Err(no_input(spec));
     }
@@ -380,16 +385,22 @@ fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
-/// Finds all files in `directory` and its subdirectories, except for the state of datasets.
+/// Finds all files in `directory` and its subdirectories, except for the state of datasets. They are
+/// sorted by path, because each directory is sorted by name, which is much faster.
 fn walk(
     directory: &Path,
     include_hidden: bool,
     found: &mut Vec<PathBuf>,
 ) -> Result<(), StorageError> {
+    let mut entries = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
         let entry = entry.map_err(StorageError::io("read", directory))?;
+        entries.push((entry.file_name(), entry));
+    }
+    entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+
+    for (name, entry) in entries {
         let path = entry.path();
-        let name = entry.file_name();
         if name == STATE_DIRECTORY || !include_hidden && is_hidden(&name.to_string_lossy()) {
             continue;
         }

@@ -446,6 +446,34 @@ fn columns_match_by_name_and_drift_follows_the_policy() {
 }
 
 #[test]
+fn nested_files_are_listed_in_the_order_of_their_path_components() {
+    // As plain text, `a-b/1.csv` and `a.csv` would come before `a/1.csv`.
+    let names = [
+        "B.csv",
+        "a/1.csv",
+        "a/z/0.csv",
+        "a-b/1.csv",
+        "a.csv",
+        "b/0.csv",
+    ];
+    let home = tempfile::tempdir().unwrap();
+    for name in names.iter().rev() {
+        let path = home.path().join("data").join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "id\n1\n").unwrap();
+    }
+
+    for pattern in ["data", "data/**/*.csv"] {
+        let location = csv_at(pattern);
+        let spec = SourceSpec::of("rows", &location, None, home.path());
+        let files = runi_io::source::local::list_files(&spec).unwrap();
+
+        let listed: Vec<&str> = files.iter().map(|file| &*file.name).collect();
+        assert_eq!(listed, names.map(|name| format!("data/{name}")));
+    }
+}
+
+#[test]
 fn globs_directories_and_compressed_files_are_read_in_order() {
     let home = tempfile::tempdir().unwrap();
     let day = home.path().join("data/day");
