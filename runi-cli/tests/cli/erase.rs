@@ -717,6 +717,41 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
 }
 
 #[test]
+fn the_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
+    let copy = "@sink(type=delta, path=\"out/copy\", contract=Readable, mode=append)";
+    let table = "@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)";
+    let space = table_of(&format!("{copy}\n  {table}"));
+    let erase = || space.runi(&["privacy", "erase", ANN, "--yes"]);
+
+    // A renamed scenario still writes the same paths.
+    space.replace("features/shop.dsl", "Scenario: Customers", "Scenario: All");
+    let preview = space.runi(&["privacy", "erase", ANN]);
+    assert!(!preview.stdout.contains("no sink names"));
+    space.replace("features/shop.dsl", "Scenario: All", "Scenario: Customers");
+
+    space.replace("features/shop.dsl", copy, "");
+    erase()
+        .exits(1)
+        .stdout_has(&["no sink names", "`out/copy`"]);
+    assert_eq!(column(&space, "out/customers", "id"), ["8"]);
+
+    std::fs::remove_dir_all(space.path("out/copy")).unwrap();
+    erase().exits(0);
+}
+
+#[test]
+fn a_redirected_output_is_not_a_leftover() {
+    let space = table_of("@sink(type=delta, path=\"out/copy\", contract=Readable, mode=append)");
+    let manifest = space.text("Runi.toml") + "\n[env.ann]\noutputs = \"dev/ann\"\n";
+    space.write("Runi.toml", manifest);
+    space.runi(&["run", "--env", "ann"]).exits(0);
+
+    space
+        .runi(&["privacy", "erase", ANN, "--env", "ann", "--yes"])
+        .exits(0);
+}
+
+#[test]
 fn a_dropped_column_is_searched_in_databases_and_partitions() {
     let readable = "  id     int64   @required\n  email  string  @pii(email) @access(support)\n";
     for location in [

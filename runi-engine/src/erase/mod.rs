@@ -4,25 +4,16 @@
 //! - `roles` and `targets` determine which columns identify the subject of a row.
 //! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
 //! - `stores` searches files and tables, and deletes rows.
+//! - `leftovers` finds outputs that can no longer be searched.
 //! - `report` lists what was deleted, and what could not be reached.
 //!
 //! The search runs to a fixpoint, until no target reveals another of the subject's keys. Only then
 //! are rows deleted. Targets that reveal keys are erased last, so an interrupted erasure can be
 //! retried.
-//!
-//! ```text
-//! flow, datasets   where the columns of all outputs come from, and which masks they have passed
-//! roles, targets    which columns tell whose a row is
-//! person, matcher    the values that name the person, and the rows that have them
-//! stores           searches files and tables, and removes rows
-//! report           what was removed, and what was not reached
-//! ```
-//!
-//! The search repeats until no target tells another key of the person. Only then are rows removed.
-//! The targets that tell keys come last, so an erasure that was killed can be repeated.
 
 mod datasets;
 mod flow;
+mod leftovers;
 mod matcher;
 mod report;
 mod roles;
@@ -36,6 +27,7 @@ pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetR
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
+use leftovers::leftover_outputs;
 use matcher::MatchObservations;
 use report::{ErasureStart, append_record};
 use roles::{SUBJECT, SubjectRoles};
@@ -122,7 +114,7 @@ pub fn erase(
     options: &RunOptions,
 ) -> Result<ErasureReport, EraseError> {
     let started_at = runi_io::run_log::rfc3339(chrono::Utc::now());
-    let not_reached = if request.is_preview {
+    let mut not_reached = if request.is_preview {
         Vec::new()
     } else {
         remove_cluster_temp_files(pipelines, options)?
@@ -166,6 +158,10 @@ pub fn erase(
         .first()
         .map(|pipeline| pipeline.environment.clone())
         .unwrap_or_default();
+    let all_pipelines = Vec::from_iter(pipelines.iter().chain(&request.other_readers));
+    let leftovers = leftover_outputs(&environment, &all_pipelines, &targets, options)?;
+    not_reached.extend(leftovers);
+
     if !request.is_preview {
         let start = ErasureStart {
             id: &id,
