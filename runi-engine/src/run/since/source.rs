@@ -394,12 +394,15 @@ impl IncrementalSource {
         self.starts_over() || mode == Some(CursorMode::Redeliver)
     }
 
-    /// The revision of the checkpoint, if the same input has other new rows for another one.
+    /// The revision of the checkpoint, or the table version in it, if the same input has other new
+    /// rows for another one.
     pub(in crate::run) fn revision(&self) -> Option<u64> {
         let revision = self.stored.as_ref().map(|stored| stored.revision);
         match self.mismatch {
             Some(_) => Some(revision.unwrap_or_default()),
-            None => revision.filter(|_| self.cursor.is_some()),
+            None if self.cursor.is_some() => revision,
+            // Consecutive commits to a table can add files with the very same bytes.
+            None => Some(self.resumed()?.version?.version),
         }
     }
 
