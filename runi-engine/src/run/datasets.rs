@@ -148,6 +148,8 @@ pub(crate) fn dataset_spec_with_code(
         definition: code.definition,
         upstream_code: BTreeSet::new(),
         steps: step_datasets(pipeline, &StoredSources::default()),
+        step_of: (pipeline.stores_step() && sink.route != RowRoute::Invalid)
+            .then(|| pipeline.written_slug().to_owned()),
         layout: layout(sink),
         generated_keys: generated_keys(pipeline, options),
         mode: options.connectors.written_mode(&sink.location, &sink.mode),

@@ -149,6 +149,12 @@ pub enum StateConflict {
     )]
     StepBypassed,
 
+    #[error(
+        "it stores a materialized step of `{scenario}`, and another tool has changed its rows, \
+         which the later steps would take for the step's results"
+    )]
+    StepModified { scenario: String },
+
     #[error("its intervals were loaded in another time zone, so new ones would not adjoin them")]
     ZoneChanged,
 
@@ -309,6 +315,7 @@ impl StateConflict {
             | Self::BatchUnknown { .. }
             | Self::ZoneChanged
             | Self::StepBypassed
+            | Self::StepModified { .. }
             | Self::ChangesWithdrawn
             | Self::IntervalSkipped { .. }
             | Self::PreviousOutdated { .. }
@@ -362,6 +369,10 @@ impl StateConflict {
             Self::StepBypassed => "delete the directories of the scenario's materialized steps, \
                  which `runi ls` lists, including their state in `_runi`, and run it again"
                 .to_owned(),
+            Self::StepModified { scenario } => format!(
+                "reload the scenario with `runi run {scenario} --full-refresh`; if the rows were \
+                 added on purpose, keep them with `runi run {scenario} --adopt`"
+            ),
             Self::FilesMissing => format!("restore these files from a backup, or {refresh}"),
             Self::KeyChanged { .. } | Self::MaskChanged { .. } => {
                 format!("undo the change, or {refresh}")

@@ -14,6 +14,7 @@
 //! | The time zone differs. | `ZoneChanged` | keeps the intervals |
 //! | A reload would undo an erasure. | `ErasureUndone` | forgets the erasure |
 //! | An earlier load has bypassed a materialized step. | `StepBypassed` | the same |
+//! | Another tool has changed the table of such a step. | `StepModified` | keeps the rows |
 //! | Only the slug of the scenario differs. | continues its loads | the same |
 //! | The rows of another workspace would be overwritten. | `OtherOwner` | overwrites them |
 //! | The writer may have been renamed. | `NewWriter` | continues its loads |
@@ -259,6 +260,19 @@ impl StoredDataset {
         let keeps_rows = self.has_rows && !baseline.discards_loads(spec);
         if keeps_rows && writer.is_none() && needs_own_adoption(state, spec) {
             conflicts.push(StateConflict::NotAdopted);
+        }
+
+        // Any other load overwrites the changes, but this one would pass them on to the sinks.
+        if let Some(scenario) = &spec.step_of
+            && spec.mode.is_incremental()
+            && matches!(
+                self.integrity,
+                RowIntegrity::Modified | RowIntegrity::Diverged
+            )
+            && !conflicts.contains(&StateConflict::Diverged)
+        {
+            let scenario = scenario.clone();
+            conflicts.push(StateConflict::StepModified { scenario });
         }
 
         conflicts.extend(self.restore_conflicts(spec));

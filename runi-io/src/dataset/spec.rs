@@ -64,6 +64,10 @@ pub struct DatasetSpec {
     /// The materialized steps that the scenario reads incrementally. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepDatasets>,
+    /// If the sink stores a materialized step, the slug of the scenario that has the step. Only
+    /// planning needs this.
+    #[serde(skip)]
+    pub step_of: Option<String>,
     pub layout: DatasetLayout,
     /// Only planning needs this.
     #[serde(skip)]
@@ -148,6 +152,7 @@ impl DatasetSpec {
             definition: Fingerprint::default(),
             upstream_code: BTreeSet::new(),
             steps: None,
+            step_of: None,
             layout: DatasetLayout::default(),
             generated_keys: GeneratedKeys::default(),
             masked_labels: BTreeMap::new(),

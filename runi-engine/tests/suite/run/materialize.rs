@@ -1,6 +1,7 @@
 //! `@materialize` changes neither the rows of a sink, nor which rows are quarantined.
 
 use super::support::{Fixture, RunRequest};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 const CONTRACTS: &str = "\
@@ -493,6 +494,110 @@ fn accepting_gaps_does_not_merge_the_table_of_an_earlier_tag() {
 
     report.fails().errors_contain(&["E0841", "`@materialize`"]);
     assert_eq!(result(&fixture), updated);
+}
+
+/// Commits a copy of the first data file of a Delta table, as another writer would with the `mode`
+/// `Append` or `Overwrite`.
+fn write_foreign_rows(fixture: &Fixture, table: &str, mode: &str) {
+    let entry = |version: usize| format!("{table}/_delta_log/{version:020}.json");
+    let first = fixture.json_lines(&entry(0));
+    let mut add = first.iter().find_map(|it| it.get("add")).unwrap().clone();
+    let path = add["path"].as_str().unwrap().to_owned();
+
+    let mut next = 1;
+    while fixture.exists(&entry(next)) {
+        next += 1;
+    }
+
+    let copy = format!("foreign-{next}.parquet");
+    let rows = fixture.bytes(&format!("{table}/{path}"));
+    fixture.write(&format!("{table}/{copy}"), rows);
+    add["path"] = copy.into();
+
+    let mut actions = vec![
+        json!({"commitInfo": {"operation": "WRITE", "operationParameters": {"mode": mode}}}),
+        json!({"add": add}),
+    ];
+    if mode == "Overwrite" {
+        actions.push(json!({"remove": {"path": path, "dataChange": true}}));
+    }
+
+    let lines: Vec<String> = actions.iter().map(ToString::to_string).collect();
+    fixture.write(&entry(next), lines.join("\n"));
+}
+
+#[test]
+fn a_merged_step_that_another_tool_has_overwritten_is_not_repaired_by_merging() {
+    let [cut, _] = CHECKPOINTED_LOADS[2].fixtures();
+    deliver(&cut, 0);
+    cut.run_all().succeeds();
+    write_foreign_rows(&cut, STEP, "Overwrite");
+
+    deliver(&cut, 1);
+    let message = ["E0841", "materialized step of `load`"];
+    cut.run_all().fails().errors_contain(&message);
+}
+
+#[test]
+fn rows_that_another_tool_adds_to_a_stored_step_do_not_reach_the_sinks() {
+    let [cut, uncut] = APPENDED_FILES.fixtures();
+    for fixture in [&cut, &uncut] {
+        deliver(fixture, 0);
+        fixture.run_all().succeeds();
+    }
+    write_foreign_rows(&cut, STEP, "Append");
+
+    let message = ["E0841", "another tool", "`runi run load --full-refresh`"];
+    cut.run_all().fails().errors_contain(&message);
+    deliver(&cut, 1);
+    cut.run_all().fails().errors_contain(&message);
+    assert_eq!(result(&cut), result(&uncut));
+
+    cut.request().select("load").full_refresh().run().succeeds();
+    deliver(&uncut, 1);
+    uncut.run_all().succeeds();
+    assert_eq!(result(&cut), result(&uncut));
+}
+
+#[test]
+fn equal_commits_to_a_delta_source_are_separate_batches() {
+    let fixture = load_fixture(
+        r#"Feature: Loads
+
+Scenario: Land
+  @source(type=csv, path="in/*.csv", contract=Event, since=last) as events
+  @sink(type=delta, path="landed", contract=Event, mode=append)
+
+Scenario: Load
+  @source(type=delta, path="landed", contract=Event, since=last) as events
+  @sink(result, mode=append)
+"#,
+    );
+    deliver(&fixture, 0);
+    fixture.run_all().succeeds();
+
+    for copies in 2..=3 {
+        write_foreign_rows(&fixture, "landed", "Append");
+        fixture.run_scenario("load").succeeds();
+        assert_eq!(result(&fixture).len(), copies * BATCHES[0].len());
+    }
+
+    fixture.request().select("load").force().run().succeeds();
+    assert_eq!(result(&fixture).len(), 3 * BATCHES[0].len());
+}
+
+#[test]
+fn adopted_rows_of_a_stored_step_reach_the_sinks_once() {
+    let [cut, _] = APPENDED_FILES.fixtures();
+    deliver(&cut, 0);
+    cut.run_all().succeeds();
+    let loaded = result(&cut).len();
+    write_foreign_rows(&cut, STEP, "Append");
+
+    cut.request().select("load").adopt().run().succeeds();
+    cut.request().force().run().succeeds();
+
+    assert_eq!(result(&cut).len(), 2 * loaded);
 }
 
 #[test]
