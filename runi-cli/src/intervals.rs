@@ -122,6 +122,7 @@ pub(crate) fn suggest_downstream(
     let command = run_command(global).with_arguments(&readers.join(" "));
     let names = quoted_list(&readers);
     shell.note(&format!(
-        "{names} may have read the earlier rows; `{command}` brings them up to date"
+        "{names} may have read the earlier rows; run `{command}` next, which says if an incremental \
+         load needs a full refresh"
     ));
 }
