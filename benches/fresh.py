@@ -2,7 +2,8 @@
 
 import argparse
 import datetime
-import importlib.util
+import functools
+import itertools
 import json
 import resource
 import shutil
@@ -121,30 +122,39 @@ def scenarios(runi, work, rounds):
     print(f"{count} scenarios with 8 jobs: {cost}", flush=True)
 
 
-def next_load(runi, work, sink, earlier, rounds):
-    """The median cost of one more day, after this many earlier ones."""
+def prepare_loads(runi, sink, work, earlier):
+    """Loads this many days, and returns a function that loads one more and returns its cost."""
     workspace(work, {"features/days.dsl": DAYS.format(sink=sink)}, 10)
     day = lambda number: str(FIRST_DAY + datetime.timedelta(number))
     assert run(runi, work, "--start", day(0), "--end", day(earlier - 1))[1] == earlier
+    later_days = map(day, itertools.count(earlier))
 
-    loads = [run(runi, work, "--start", day(number), "--end", day(number)) for number in range(earlier, earlier + rounds)]
-    assert all(runs == 1 for _, runs in loads)
-    return median(cost for cost, _ in loads)
+    def load():
+        start = next(later_days)
+        cost, runs = run(runi, work, "--start", start, "--end", start)
+        assert runs == 1
+        return cost
+
+    return load
 
 
-def next_deltalake_append(work, earlier, rounds):
-    """As `next_load`, for an append with the `deltalake` package in a new process."""
+def prepare_deltalake_appends(work, earlier):
+    """As `prepare_loads`, for an append with the `deltalake` package in a new process."""
     workspace(work, {}, 0)
 
-    def append(commits):
+    def append(commits=1):
         done = subprocess.run([sys.executable, "-c", DELTALAKE, str(commits)], cwd=work, check=True, stdout=subprocess.PIPE)
         return Cost(*map(float, done.stdout.split()))
 
     append(earlier)
-    return median([append(1) for _ in range(rounds)])
+    return append
 
 
-def report_growth(name, intervals, few, many):
+def report_growth(name, prepare, work, intervals, rounds):
+    """The loads of the two workspaces alternate, so that a slow phase of the machine affects both."""
+    loads = [prepare(work / str(earlier), earlier) for earlier in (10, intervals)]
+    few, many = map(median, zip(*([load() for load in loads] for _ in range(rounds))))
+
     ratios = f"{many.wall / few.wall:.2f} times the wall time, {many.cpu / few.cpu:.2f} times the CPU time"
     print(f"{name}: a load after 10 intervals: {few}; after {intervals:,}: {many}; {ratios}", flush=True)
 
@@ -154,19 +164,19 @@ def main():
     parser.add_argument("--runi", required=True, type=Path)
     parser.add_argument("--work", default="benches/work/fresh", type=Path)
     parser.add_argument("--intervals", default=10_000, type=int)
-    parser.add_argument("--rounds", default=11, type=int)
+    parser.add_argument("--rounds", default=41, type=int)
+    parser.add_argument("--deltalake", action="store_true", help="also measure the deltalake package, which needs hours for 10,000 commits")
     args = parser.parse_args()
     runi, work = args.runi.resolve(), args.work.resolve()
 
     scenarios(runi, work, args.rounds)
 
     print("goal: a load takes at most 1.2 times as long after many intervals", flush=True)
-    sizes = (10, args.intervals)
-    for name, sink in SINKS.items():
-        report_growth(name, args.intervals, *(next_load(runi, work, sink, earlier, args.rounds) for earlier in sizes))
-
-    if all(importlib.util.find_spec(package) for package in ("deltalake", "pyarrow")):
-        report_growth("deltalake", args.intervals, *(next_deltalake_append(work, earlier, args.rounds) for earlier in sizes))
+    writers = {name: functools.partial(prepare_loads, runi, sink) for name, sink in SINKS.items()}
+    if args.deltalake:
+        writers["deltalake"] = prepare_deltalake_appends
+    for name, prepare in writers.items():
+        report_growth(name, prepare, work, args.intervals, args.rounds)
 
 
 if __name__ == "__main__":

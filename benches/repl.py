@@ -7,15 +7,20 @@ The arguments are those of `runi repl`, such as `-C DIRECTORY` or a file.
 
 import os
 import pty
+import select
 import statistics
 import sys
 import tempfile
 import time
 
+TIMEOUT_SECONDS = 30
+
 
 def read_until(fd, text):
     seen = b""
     while text not in seen:
+        if not select.select([fd], [], [], TIMEOUT_SECONDS)[0]:
+            sys.exit(f"the shell has not printed {text!r}, only {seen!r}")
         seen += os.read(fd, 65536)
 
 
@@ -26,7 +31,7 @@ def measure(runi, arguments, state):
         os.execve(runi, [runi, "repl", *arguments], {**os.environ, "TERM": "xterm", "XDG_STATE_HOME": state})
     read_until(fd, b"runi> ")
     prompt = time.perf_counter()
-    os.write(fd, b"select 'ans' || 'wer' as x\r")
+    os.write(fd, b"select 'ans' || 'wer' as x;\r")
     read_until(fd, b"answer")
     result = time.perf_counter()
     os.close(fd)
