@@ -1,20 +1,26 @@
-//! Hands a placed run to its agent.
+//! Hands placed runs to their agents.
 
 use super::controller::Controller;
 use super::placement::runs_on;
 use super::runs::{add_event, change, decided_in, mark_lost};
 use crate::auth::audit::{only, record_for};
 use crate::auth::secrets::SecretError;
+use crate::deploy::datasets::DatasetIndex;
 use crate::deploy::deployment::Deployment;
 use crate::membership::registry::{NODES, NodeRecord};
 use crate::store::keys::{EnvironmentId, HerdId};
 use crate::store::runs::{RUNS, agents_of, put_run};
 use crate::store::{Barn, BarnError, Transaction};
+use futures::{StreamExt, stream};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
 use runi_lang::workspace::herd::NetworkPolicy;
 use runi_telemetry::{EndCause, WorkSummary};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Concurrent writes share one Raft flush.
+pub(super) const MAX_CONCURRENT_WRITES: usize = 256;
 
 /// A placed run, with everything that its agent needs.
 pub(crate) struct RunAssignment {
@@ -28,11 +34,47 @@ pub(crate) struct RunAssignment {
     pub doubts: Vec<String>,
 }
 
+/// Sends runs to their agents. It waits for all of them even if one fails, because some are already
+/// stored as running.
+pub(crate) async fn dispatch_all(
+    controller: &Arc<Controller>,
+    assignments: Vec<RunAssignment>,
+) -> Result<(), BarnError> {
+    let policy = controller.artifacts.run_policy()?;
+    // Checking that the index is current visits every agent, so the runs share one check.
+    let datasets = controller.runs.datasets.index()?;
+
+    // Each run needs a signed token, which takes enough CPU time to use all cores.
+    let spawn = |assignment| {
+        let (controller, datasets) = (Arc::clone(controller), Arc::clone(&datasets));
+        let policy = policy.clone();
+        tokio::spawn(async move { dispatch(&controller, assignment, policy, &datasets).await })
+    };
+    let results: Vec<_> = stream::iter(assignments)
+        .map(spawn)
+        .buffer_unordered(MAX_CONCURRENT_WRITES)
+        .collect()
+        .await;
+
+    let mut outcome = Ok(());
+    for result in results {
+        let dispatched = match result {
+            Ok(dispatched) => dispatched,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => Err(BarnError::Unavailable),
+        };
+        outcome = outcome.and(dispatched);
+    }
+    outcome
+}
+
 /// Sends a run to its agent, unless it was changed concurrently or cannot start.
-pub(crate) async fn dispatch(
+async fn dispatch(
     controller: &Controller,
     assignment: RunAssignment,
-    policy: &str,
+    policy: String,
+    datasets: &DatasetIndex,
 ) -> Result<(), BarnError> {
     let RunAssignment {
         mut run,
@@ -97,12 +139,12 @@ pub(crate) async fn dispatch(
     }
 
     let order = api::Start {
-        policy: policy.to_owned(),
+        policy,
         secrets,
         job,
         directories,
         doubts,
-        ..start_order(controller, &run, &agent, network)?
+        ..start_order(controller, datasets, &run, &agent, network)?
     };
 
     send_order(controller, run, order).await
@@ -139,6 +181,7 @@ fn require_nodes(barn: &Barn, run: &Run) -> Result<Option<Transaction>, BarnErro
 /// What both the main slice and the executors of a running run need.
 pub(super) fn start_order(
     controller: &Controller,
+    datasets: &DatasetIndex,
     run: &Run,
     agent: &str,
     network: NetworkPolicy,
@@ -156,7 +199,6 @@ pub(super) fn start_order(
         keyring.executor_token(run)
     };
 
-    let datasets = controller.runs.datasets.index()?;
     let deployments = &datasets.sources.deployments;
     let deployment = deployments.get(&EnvironmentId::new(&run.workspace, &run.environment));
     let used = deployment.and_then(|deployment| known_locations(deployment, run));

@@ -77,7 +77,10 @@ pub(crate) fn send_orders(controller: &Controller, queue: &[(Run, u64)]) -> Resu
 fn executor_order(controller: &Controller, run: &Run, agent: &str) -> Result<Start, BarnError> {
     let herd = find_herd(&controller.barn, &HerdId::of(run))?;
     let network = herd.map(|herd| herd.isolation.network);
-    start_order(controller, run, agent, network.unwrap_or_default())
+    let network = network.unwrap_or_default();
+
+    let datasets = controller.runs.datasets.index()?;
+    start_order(controller, &datasets, run, agent, network)
 }
 
 /// Moves executors whose agent is lost or has given up to other nodes. If none has capacity, the run

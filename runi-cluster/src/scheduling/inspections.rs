@@ -435,7 +435,7 @@ impl Inspector {
         let start = Start {
             policy: controller.artifacts.run_policy()?,
             secrets,
-            ..start_order(controller, &run, &run.agent, network)?
+            ..start_order(controller, &datasets, &run, &run.agent, network)?
         };
         let order = Order {
             order: Some(order::Order::Start(start)),

@@ -3,7 +3,7 @@
 
 use super::controller::Controller;
 use super::decisions::RoundRecorder;
-use super::dispatch::{RunAssignment, dispatch};
+use super::dispatch::{MAX_CONCURRENT_WRITES, RunAssignment, dispatch_all};
 use super::erasures::{self, ErasureHolds};
 use super::fair_share::{FairQueue, StartHistory};
 use super::placement::{
@@ -35,12 +35,10 @@ use std::time::Duration;
 /// How long an agent may be disconnected before its runs are rescheduled.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
 const LOST_GRANT: &str = "it reads a dataset for which its herd has no read grant";
-/// Concurrent writes share one Raft flush.
-const MAX_CONCURRENT_WRITES: usize = 256;
 
 /// Starts every run that can start. While `is_new_leader`, some agents may not have reconnected.
 pub(crate) async fn run_round(
-    controller: &Controller,
+    controller: &Arc<Controller>,
     cache: &mut DeploymentCache,
     history: &mut StartHistory,
     is_new_leader: bool,
@@ -122,7 +120,7 @@ enum Admission {
 
 /// The snapshot that a round decides from, and the decisions made so far.
 struct SchedulingRound<'c> {
-    controller: &'c Controller,
+    controller: &'c Arc<Controller>,
     is_new_leader: bool,
     herds: BTreeMap<HerdId, Herd>,
     budgets: BTreeMap<HerdId, Budget>,
@@ -152,7 +150,7 @@ struct SchedulingRound<'c> {
 
 impl<'c> SchedulingRound<'c> {
     fn new(
-        controller: &'c Controller,
+        controller: &'c Arc<Controller>,
         cache: &DeploymentCache,
         queue: &[(Run, u64)],
         is_new_leader: bool,
@@ -162,7 +160,7 @@ impl<'c> SchedulingRound<'c> {
             agents,
             membership,
             ..
-        } = controller;
+        } = &**controller;
         let runs = || queue.iter().map(|(run, _)| run);
         let running = || runs().filter(|run| run.state() == State::Running);
 
@@ -529,14 +527,7 @@ impl<'c> SchedulingRound<'c> {
             return Ok(());
         }
 
-        // Wait for every dispatch even if one fails: some runs are already stored as running.
-        let policy = controller.artifacts.run_policy()?;
-        let dispatched: Vec<_> = stream::iter(self.assignments)
-            .map(|assignment| dispatch(controller, assignment, &policy))
-            .buffer_unordered(MAX_CONCURRENT_WRITES)
-            .collect()
-            .await;
-        dispatched.into_iter().collect::<Result<(), _>>()?;
+        dispatch_all(controller, self.assignments).await?;
 
         stream::iter(self.unplaced)
             .map(|(run, revision)| async move {
