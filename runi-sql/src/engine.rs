@@ -59,6 +59,9 @@ pub struct DataFusionEngine {
     queries: SharedCache<QueryKey, QueryResult>,
     /// The results of [`SqlEngine::verified_query`], which may lack errors.
     verified_queries: SharedCache<QueryKey, QueryResult>,
+    /// In the keys of outlines, the flag tells whether the scenario has an interval.
+    query_outlines: SharedCache<(QueryKey, bool), Option<QueryOutline>>,
+    expr_outlines: SharedCache<(ExprKey, bool), Option<Term>>,
     /// Derived engines, keyed by the plugin functions that they add.
     extended: SharedCache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
 }
@@ -131,15 +134,16 @@ impl DataFusionEngine {
             }]);
         }
 
-        let (inputs, exprs, queries, verified_queries, extended) = Default::default();
         Ok(Arc::new(Self {
             functions,
             options: Arc::clone(&self.options),
-            inputs,
-            exprs,
-            queries,
-            verified_queries,
-            extended,
+            inputs: SharedCache::default(),
+            exprs: SharedCache::default(),
+            queries: SharedCache::default(),
+            verified_queries: SharedCache::default(),
+            query_outlines: SharedCache::default(),
+            expr_outlines: SharedCache::default(),
+            extended: SharedCache::default(),
         }))
     }
 
@@ -348,7 +352,10 @@ impl SqlEngine for DataFusionEngine {
         bindings: &SqlBindings,
         has_interval: bool,
     ) -> Option<QueryOutline> {
-        outline_query(self, sql, views, bindings, has_interval)
+        let (key, _) = self.prepare_query(sql, views, bindings).ok()?;
+        cached(&self.query_outlines, &(key, has_interval), || {
+            outline_query(self, sql, views, bindings, has_interval)
+        })
     }
 
     fn outline_expr(
@@ -358,7 +365,10 @@ impl SqlEngine for DataFusionEngine {
         bindings: &SqlBindings,
         has_interval: bool,
     ) -> Option<Term> {
-        outline_expr(self, sql, input, bindings, has_interval)
+        let key = (self.input(input).ok()?.id, sql.to_owned(), bindings.clone());
+        cached(&self.expr_outlines, &(key, has_interval), || {
+            outline_expr(self, sql, input, bindings, has_interval)
+        })
     }
 
     fn assertion(
