@@ -12,7 +12,7 @@ use runi_io::dataset::{
     DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
     RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
-use runi_io::source::local::{display_path, list_files};
+use runi_io::source::local::{ListedPath, check_inside, display_path, list_paths};
 use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
@@ -718,18 +718,17 @@ fn indirect_datasets(
     let root = &options.root;
     let real_root = root.canonicalize().unwrap_or_else(|_| root.clone());
     let spec = SourceSpec::of(&location.path, location, None, root);
-    let mut files = list_files(&spec).unwrap_or_default();
+    let mut files = list_paths(&spec).unwrap_or_default();
     // One regular file stands for all others in its directory.
     files.dedup_by(|file, kept| {
-        !file.is_link() && !kept.is_link() && file.path().parent() == kept.path().parent()
+        !file.is_link && !kept.is_link && file.path.parent() == kept.path.parent()
     });
+    files.retain(|file| check_inside(&spec, &file.path).is_ok());
 
     let mut directories = BTreeSet::new();
-    for listed in files {
-        let file = root.join(listed.path());
-        let target = listed.is_link().then(|| file.canonicalize().ok());
-        let target = target.flatten();
-        let directory = target.as_ref().unwrap_or(&file).parent();
+    for ListedPath { path, is_link } in files {
+        let target = is_link.then(|| path.canonicalize().ok()).flatten();
+        let directory = target.as_ref().unwrap_or(&path).parent();
         directories.extend(directory.map(Path::to_path_buf));
 
         match target {
@@ -737,7 +736,7 @@ fn indirect_datasets(
                 let path = display_path(&real_root, &target);
                 paths.insert(directory_of(&path).unwrap_or(path));
             }
-            None => paths.extend(directory_of(&display_path(root, &file))),
+            None => paths.extend(directory_of(&display_path(root, &path))),
         }
     }
 

@@ -48,11 +48,6 @@ pub trait Blob: Debug + Send + Sync {
         None
     }
 
-    /// Whether its path is a symbolic link.
-    fn is_link(&self) -> bool {
-        false
-    }
-
     /// An opaque string that a file keeps when it is renamed, but that a later file with the same
     /// content does not get. `None` if there is none.
     fn identity(&self) -> Option<String> {
@@ -259,11 +254,6 @@ impl DataFile {
     /// See [`Blob::version`].
     pub fn version(&self) -> Option<String> {
         self.blob.version()
-    }
-
-    /// See [`Blob::is_link`].
-    pub fn is_link(&self) -> bool {
-        self.blob.is_link()
     }
 
     /// See [`Blob::identity`].

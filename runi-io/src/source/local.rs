@@ -25,7 +25,6 @@ struct LocalFile {
     path: PathBuf,
     version: FileVersion,
     changed_at: Option<SystemTime>,
-    is_link: bool,
     /// Shared by all readers, because a wide Parquet file has one for each column.
     handle: Mutex<Weak<File>>,
 }
@@ -98,10 +97,6 @@ impl Blob for LocalFile {
 
     fn changed_at(&self) -> Option<SystemTime> {
         self.changed_at
-    }
-
-    fn is_link(&self) -> bool {
-        self.is_link
     }
 
     fn version(&self) -> Option<String> {
@@ -227,78 +222,99 @@ impl DataFile {
                 path,
                 version: FileVersion::new(file),
                 changed_at: changed_at(file, link),
-                is_link: link.is_symlink(),
             }),
         )
     }
 }
 
-/// Finds the files of a source, sorted by path.
+/// A file of a source, as far as its directory describes it.
+#[derive(Debug)]
+pub struct ListedPath {
+    pub path: PathBuf,
+    pub is_link: bool,
+}
+
+/// Finds the files of a source, sorted by path. Unlike [`list_files`], it makes no system call for
+/// each file, and does not check where links lead.
 ///
 /// # Errors
 /// When there is no file, the path leaves the workspace, the glob pattern is invalid or a directory
 /// cannot be read.
-pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {
     let pattern = spec.location.path.as_str();
     let full = resolve(spec)?;
 
-    let mut paths = Vec::new();
+    let mut files = Vec::new();
     let kind = stat(&full)?.map(|found| found.file_type());
     if kind.is_some_and(|kind| kind.is_dir()) {
-        walk(&full, false, &mut paths)?;
+        walk(&full, false, &mut files)?;
         // Skip empty completion markers, such as `20260105_DONE`.
-        paths.retain(|path| {
+        files.retain(|ListedPath { path, .. }| {
             path.extension().is_some() || !path.metadata().is_ok_and(|found| found.len() == 0)
         });
-        paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
-        reject_delta_table(spec, &full, &paths)?;
+        files = spec.files_of_directory(files, |file| file.path.to_string_lossy())?;
+        reject_delta_table(spec, &full, &files)?;
     } else if kind.is_some_and(|kind| kind.is_file()) {
-        paths.push(full);
+        files.push(ListedPath {
+            is_link: full.is_symlink(),
+            path: full,
+        });
     } else if kind.is_some() {
         let message = "is a pipe, a socket or a device; copy the data to a regular file, because \
              a run may read it twice";
         return Err(spec.bad_input(pattern, message));
     } else if is_glob(pattern) {
-        paths = glob(spec)?;
+        files = glob(spec)?;
     }
 
-    if paths.is_empty() {
+    if files.is_empty() {
         return Err(no_input(spec));
     }
-    reject_metadata_files(spec, paths.iter().map(PathBuf::as_path))?;
+    reject_metadata_files(spec, files.iter().map(|file| file.path.as_path()))?;
+    Ok(files)
+}
+
+/// Finds the files of a source with their versions, sorted by path.
+///
+/// # Errors
+/// As [`list_paths`]. Also when a link leads out of the workspace, or to the metadata of a dataset.
+pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+    let files = list_paths(spec)?;
 
     // Check each directory once instead of each regular file: resolving 100,000 paths would take
     // seconds.
-    let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
+    let mut directories: Vec<&Path> = files.iter().filter_map(|it| it.path.parent()).collect();
     directories.dedup();
-    let outside: BTreeSet<&Path> = directories
+    let rejected: BTreeSet<&Path> = directories
         .into_iter()
-        .filter(|directory| check_inside(spec, directory).is_err())
+        .filter(|directory| check_target(spec, directory).is_err())
         .collect();
 
-    let file = |path: &PathBuf| match path.symlink_metadata() {
-        Ok(found)
-            if found.is_file()
-                && path
-                    .parent()
-                    .is_some_and(|directory| !outside.contains(directory)) =>
-        {
-            Ok(DataFile::of(
+    let describe = |ListedPath { path, .. }: &ListedPath| {
+        let is_allowed = path.parent().is_some_and(|it| !rejected.contains(it));
+        match path.symlink_metadata() {
+            Ok(found) if found.is_file() && is_allowed => Ok(DataFile::of(
                 path.clone(),
                 display_path(spec.root, path),
                 spec.compression(),
                 &found,
                 &found,
-            ))
+            )),
+            _ => check_target(spec, path).and_then(|()| data_file(spec, path.clone())),
         }
-        _ => data_file(spec, path.clone()),
     };
-    paths
-        .par_iter()
-        .map(file)
-        .collect::<Vec<_>>()
-        .into_iter()
-        .collect()
+    let described: Vec<_> = files.par_iter().map(describe).collect();
+    described.into_iter().collect()
+}
+
+/// Checks that the links in `path` lead to a place that the source could also name itself.
+fn check_target(spec: &SourceSpec<'_>, path: &Path) -> Result<(), StorageError> {
+    check_inside(spec, path)?;
+
+    let real = |path: &Path| path.canonicalize().map_err(StorageError::io("read", path));
+    let (root, target) = (real(spec.root)?, real(path)?);
+    let target = target.strip_prefix(root).unwrap_or(&target);
+    reject_metadata_files(spec, std::iter::once(target))
 }
 
 /// Resolves the path of a source. The file does not have to exist.
@@ -390,7 +406,7 @@ fn is_hidden(name: &str) -> bool {
 fn walk(
     directory: &Path,
     include_hidden: bool,
-    found: &mut Vec<PathBuf>,
+    found: &mut Vec<ListedPath>,
 ) -> Result<(), StorageError> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
@@ -410,7 +426,8 @@ fn walk(
         if kind.is_dir() {
             walk(&path, include_hidden, found)?;
         } else if kind.is_file() || may_be_file(&path) {
-            found.push(path);
+            let is_link = kind.is_symlink();
+            found.push(ListedPath { path, is_link });
         }
     }
     Ok(())
@@ -424,7 +441,7 @@ fn may_be_file(link: &Path) -> bool {
     }
 }
 
-fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
+fn glob(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {
     let pattern = Path::new(&spec.location.path);
     let fixed: PathBuf = pattern
         .components()
@@ -444,7 +461,7 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
         let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
         walk(&base, include_hidden, &mut paths)?;
     }
-    paths.retain(|path| {
+    paths.retain(|ListedPath { path, .. }| {
         path.strip_prefix(&base)
             .is_ok_and(|path| matcher.is_match(path))
     });
@@ -456,10 +473,11 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
 fn reject_delta_table(
     spec: &SourceSpec<'_>,
     base: &Path,
-    files: &[PathBuf],
+    files: &[ListedPath],
 ) -> Result<(), StorageError> {
     let has_log = |directory: &Path| is_directory(&directory.join(DELTA_LOG));
-    reject_delta_files(spec, base, files.iter().map(PathBuf::as_path), has_log)
+    let paths = files.iter().map(|file| file.path.as_path());
+    reject_delta_files(spec, base, paths, has_log)
 }
 
 /// The error for a source without files. It suggests a similar name.

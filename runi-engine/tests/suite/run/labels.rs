@@ -819,6 +819,32 @@ fn the_log_of_a_table_is_not_a_source() {
     );
 }
 
+#[cfg(unix)]
+#[test]
+fn a_link_to_the_log_of_a_table_is_not_a_source() {
+    let entry = "out/people/_delta_log/00000000000000000000.json";
+    let cases = [
+        (
+            "out/people/_delta_log",
+            "log",
+            r#"type=json, path="log/*.json""#,
+        ),
+        (entry, "entry.json", r#"type=json, path="entry.json""#),
+    ];
+
+    for (target, link, location) in cases {
+        let mut people = People::new(ONE_FILE, DELTA, ", mode=append");
+        people.edit("");
+        people.load(1, Resolution::Strict);
+        std::os::unix::fs::symlink(target, people.fixture.root().join(link)).unwrap();
+        people.location = location;
+        people.edit("");
+
+        let error = people.export().unwrap_err().to_string();
+        assert!(error.contains("the log of a Delta table"), "{error}");
+    }
+}
+
 #[test]
 fn a_reader_with_another_format_gets_the_labels_in_every_field() {
     let mut people = People::new(ONE_FILE, FILE, "");
