@@ -740,6 +740,43 @@ fn the_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
 }
 
 #[test]
+fn the_database_table_of_a_removed_sink_is_named() {
+    let sink = |table: &str| {
+        format!(
+            "@sink(type=sqlite, path=\"shop.db\", table={table}, contract=Readable, mode=append)"
+        )
+    };
+    let space = table_of(&format!("{}\n  {}", sink("customers"), sink("copy")));
+    let erase = || space.runi(&["privacy", "erase", ANN]).stdout;
+    assert!(!erase().contains("may still exist"));
+
+    space.replace("features/shop.dsl", &sink("copy"), "");
+    assert!(erase().contains("`sqlite://shop.db/copy`, which an earlier run"));
+}
+
+#[test]
+fn an_erasure_proceeds_with_a_damaged_run_log_and_reports_it() {
+    let log = ".runi/runs/log.jsonl";
+    let damage_line = |space: &Space| space.write(log, space.text(log).replacen('{', "?", 1));
+    let make_unreadable = |space: &Space| {
+        std::fs::remove_file(space.path(log)).unwrap();
+        std::fs::create_dir(space.path(log)).unwrap();
+    };
+
+    for damage in [&damage_line as &dyn Fn(&Space), &make_unreadable] {
+        let space =
+            table_of("@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)");
+        damage(&space);
+
+        space
+            .runi(&["privacy", "erase", ANN, "--yes"])
+            .exits(1)
+            .stdout_has(&["may name outputs"]);
+        assert_eq!(column(&space, "out/customers", "id"), ["8"]);
+    }
+}
+
+#[test]
 fn a_redirected_output_is_not_a_leftover() {
     let space = table_of("@sink(type=delta, path=\"out/copy\", contract=Readable, mode=append)");
     let manifest = space.text("Runi.toml") + "\n[env.ann]\noutputs = \"dev/ann\"\n";

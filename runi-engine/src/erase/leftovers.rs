@@ -4,11 +4,11 @@
 //! still has its path, and the contracts of the run that wrote it.
 
 use super::targets::ErasureTarget;
-use crate::error::EngineError;
 use crate::run::RunOptions;
-use runi_io::run_log::RunLog;
+use runi_io::StorageError;
+use runi_io::run_log::{LogEntry, RunLog};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::Pipeline;
+use runi_model::ir::{DataLocation, Pipeline, StorageFormat};
 use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,14 +16,22 @@ use std::path::Path;
 /// The number of paths that one problem names. A sink can have a file for each interval.
 const MAX_LISTED_PATHS: usize = 3;
 
-/// Returns a problem for each scenario that has left local files which may have the subject's rows.
+/// Messages about the outputs that may have the subject's rows.
+#[derive(Default)]
+pub(super) struct Leftovers {
+    /// Local files that still exist, and the parts of the run log that cannot be read.
+    pub(super) not_reached: Vec<String>,
+    /// Tables and objects. Without their sinks, nothing tells whether they still exist.
+    pub(super) not_searched: Vec<String>,
+}
+
 /// `pipelines` are all those of the environment.
 pub(super) fn leftover_outputs(
     environment: &str,
     pipelines: &[&Pipeline],
     targets: &[ErasureTarget<'_>],
     options: &RunOptions,
-) -> Result<Vec<String>, EngineError> {
+) -> Leftovers {
     let searched = || targets.iter().filter(|it| it.columns().next().is_some());
     let contracts: BTreeSet<&str> = searched().filter_map(contract_name).collect();
 
@@ -32,24 +40,65 @@ pub(super) fn leftover_outputs(
     covered.extend(searched().map(|target| LocationPattern::new(&target.location.path)));
     for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
         let location = options.connectors.written(&sink.dataset_location());
-        covered.push(LocationPattern::new(&location.path));
+        covered.push(LocationPattern::new(&logged_path(&location)));
     }
 
-    let is_left = |path: &String| {
-        let location = LocationPattern::new(path);
-        location.is_local()
-            && !covered.iter().any(|it| it.overlaps(&location))
-            && options.root.join(path).exists()
-    };
+    let mut leftovers = Leftovers::default();
+    let mut written = BTreeMap::new();
+    match read_outputs(&options.root, environment, &contracts, &mut written) {
+        Ok(damaged) if damaged.is_empty() => {}
+        Ok(damaged) => leftovers.not_reached.push(format!(
+            "`.runi/runs/log.jsonl` has damaged lines ({}), which may name outputs that no sink \
+             names now; restore them, or look for such outputs yourself and delete the lines",
+            abbreviate(&damaged)
+        )),
+        Err(error) => leftovers.not_reached.push(format!(
+            "the run log may name outputs that no sink names now: {error}"
+        )),
+    }
 
-    let mut problems = Vec::new();
-    for (scenario, paths) in written_paths(&options.root, environment, &contracts)? {
-        let left: Vec<String> = paths.into_iter().filter(is_left).collect();
-        if !left.is_empty() {
-            problems.push(describe(&scenario, &left));
+    for (scenario, paths) in written {
+        let (mut files, mut unverified) = (Vec::new(), Vec::new());
+        for path in paths {
+            let location = LocationPattern::new(&path);
+            if covered.iter().any(|it| it.overlaps(&location)) {
+                continue;
+            }
+
+            if !location.is_local() {
+                unverified.push(path);
+            } else if options.root.join(&path).exists() {
+                files.push(path);
+            }
+        }
+
+        if !files.is_empty() {
+            leftovers.not_reached.push(format!(
+                "an earlier run of `{scenario}` wrote files that no sink names now: {}; erase again \
+                 with the sink or the `--var` of that run, or delete them if they are no longer \
+                 needed",
+                abbreviate(&files)
+            ));
+        }
+        if !unverified.is_empty() {
+            leftovers.not_searched.push(format!(
+                "{}, which an earlier run of `{scenario}` wrote, and which may still exist",
+                abbreviate(&unverified)
+            ));
         }
     }
-    Ok(problems)
+    leftovers
+}
+
+/// The run log names a table in a database file with a scheme, as in `sqlite://shop.db/orders`.
+fn logged_path(location: &DataLocation) -> String {
+    match &location.format {
+        StorageFormat::Database {
+            system,
+            connection: None,
+        } => format!("{}://{}", system.name(), location.path),
+        _ => location.path.clone(),
+    }
 }
 
 fn contract_name<'a>(target: &ErasureTarget<'a>) -> Option<&'a str> {
@@ -57,38 +106,37 @@ fn contract_name<'a>(target: &ErasureTarget<'a>) -> Option<&'a str> {
     Some(&target.contract.or_else(of_sink)?.name)
 }
 
-/// The outputs of the runs that used one of the `contracts`, by scenario.
-fn written_paths(
+/// Adds the outputs of the runs that used one of the `contracts` to `paths`, by scenario. Returns
+/// the numbers of the damaged lines.
+fn read_outputs(
     root: &Path,
     environment: &str,
     contracts: &BTreeSet<&str>,
-) -> Result<BTreeMap<String, BTreeSet<String>>, EngineError> {
-    let mut paths: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    paths: &mut BTreeMap<String, BTreeSet<String>>,
+) -> Result<Vec<String>, StorageError> {
+    let (mut line, mut damaged) = (0_u64, Vec::new());
 
-    RunLog::at(root).read_last(0, |record| {
-        let mut used = record.contracts.keys();
-        if record.environment == environment && used.any(|it| contracts.contains(it.as_str())) {
-            let written = record.outputs.iter().map(|output| output.path.clone());
-            paths
-                .entry(record.slug.clone())
-                .or_default()
-                .extend(written);
+    RunLog::at(root).read_from(0, |entry| {
+        line += 1;
+        match entry {
+            LogEntry::Run(run) if run.environment == environment => {
+                let mut used = run.contracts.keys();
+                if used.any(|it| contracts.contains(it.as_str())) {
+                    let written = run.outputs.into_iter().map(|output| output.path);
+                    paths.entry(run.slug).or_default().extend(written);
+                }
+            }
+            LogEntry::Unreadable => damaged.push(line.to_string()),
+            LogEntry::Run(_) | LogEntry::Alerts(..) | LogEntry::Skipped(_) => {}
         }
-        false
     })?;
-    Ok(paths)
+    Ok(damaged)
 }
 
-fn describe(scenario: &str, paths: &[String]) -> String {
-    let (listed, others) = paths.split_at(paths.len().min(MAX_LISTED_PATHS));
-    let others = match others.len() {
-        0 => String::new(),
-        count => format!(", and {count} more"),
-    };
-
-    format!(
-        "an earlier run of `{scenario}` wrote files that no sink names now: {}{others}; erase again \
-         with the sink or the `--var` of that run, or delete them if they are no longer needed",
-        quoted_list(listed)
-    )
+fn abbreviate(items: &[String]) -> String {
+    let (listed, others) = items.split_at(items.len().min(MAX_LISTED_PATHS));
+    match others.len() {
+        0 => quoted_list(listed),
+        count => format!("{}, and {count} more", quoted_list(listed)),
+    }
 }

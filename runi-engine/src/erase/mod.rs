@@ -159,8 +159,8 @@ pub fn erase(
         .map(|pipeline| pipeline.environment.clone())
         .unwrap_or_default();
     let all_pipelines = Vec::from_iter(pipelines.iter().chain(&request.other_readers));
-    let leftovers = leftover_outputs(&environment, &all_pipelines, &targets, options)?;
-    not_reached.extend(leftovers);
+    let leftovers = leftover_outputs(&environment, &all_pipelines, &targets, options);
+    not_reached.extend(leftovers.not_reached);
 
     if !request.is_preview {
         let start = ErasureStart {
@@ -202,7 +202,7 @@ pub fn erase(
             .map(|(_, identifier)| identifier.name.clone())
             .collect(),
         not_reached,
-        not_searched: not_searched(pipelines, &targets),
+        not_searched: [leftovers.not_searched, not_searched(pipelines, &targets)].concat(),
         locations: targets.into_iter().map(|target| target.report).collect(),
     })
 }
