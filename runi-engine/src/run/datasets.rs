@@ -2,11 +2,11 @@
 //! run reads anything.
 
 use super::RunOptions;
-use super::abandoned::reject_abandoned_sources;
 use super::checkpoint::describe_skipped_input;
 use super::dropped_columns::dropped_columns_notice;
 use super::identity::{hash, scenario_digest};
 use super::key_origin::key_origin;
+use super::stale_sources::reject_abandoned_sources;
 use super::tombstones::SharedTombstones;
 use crate::error::EngineError;
 use crate::labels::{IncompleteColumn, StoredSources, check_sources};

@@ -9,7 +9,6 @@
 //! A failed run leaves the previous outputs unchanged, but still commits a non-empty quarantine,
 //! which explains the failure. An interrupted run commits nothing.
 
-mod abandoned;
 mod backlog;
 mod buffer;
 mod build;
@@ -57,6 +56,7 @@ mod sink_writer;
 mod slices;
 mod spans;
 mod spool;
+mod stale_sources;
 mod step_stage;
 mod stream;
 mod timeout;
@@ -750,6 +750,9 @@ fn prepare(
     let read = ReadOptions::default();
     let open = |demands| open::open_sources(pipeline, options, context, &read, &demands);
     let opened = OpenedPipeline::new(pipeline, context, options.memory_limit, open)?;
+    // The sources have chosen their versions, so this covers every commit that they read.
+    stale_sources::reject_modified_steps(pipeline, options)?;
+
     record.drift = finish::drift_records(pipeline, &opened.sources);
     record.drift.extend(gap_record(pipeline, context));
 

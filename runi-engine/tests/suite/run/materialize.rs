@@ -1,6 +1,8 @@
 //! `@materialize` changes neither the rows of a sink, nor which rows are quarantined.
 
 use super::support::{Fixture, RunRequest};
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, run};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -557,6 +559,23 @@ fn rows_that_another_tool_adds_to_a_stored_step_do_not_reach_the_sinks() {
     deliver(&uncut, 1);
     uncut.run_all().succeeds();
     assert_eq!(result(&cut), result(&uncut));
+}
+
+#[test]
+fn a_later_part_that_runs_alone_rejects_foreign_rows_in_a_stored_step() {
+    let [cut, _] = APPENDED_FILES.fixtures();
+    deliver(&cut, 0);
+    cut.run_all().succeeds();
+    let loaded = result(&cut);
+    write_foreign_rows(&cut, STEP, "Append");
+
+    let rest = cut.selected_pipelines(&["load"]).pop().unwrap();
+    assert!(!rest.stores_step());
+    let options = RunOptions::new(cut.root(), "test", file_connectors());
+    let error = run(&rest, &options).error.unwrap();
+
+    assert_eq!(error.code(), "E0841", "{error}");
+    assert_eq!(result(&cut), loaded);
 }
 
 #[test]

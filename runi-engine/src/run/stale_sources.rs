@@ -1,18 +1,53 @@
-//! Detects a source whose sink has written to another location since.
-//!
-//! The default location of a sink depends on its mode. After a change of the mode and back, the
-//! name of the sink refers to rows that are older than those which its readers have already seen.
+//! Detects sources that lack the current results of the upstream scenario.
 
 use super::RunOptions;
 use crate::error::EngineError;
+use crate::status::find_dataset_in;
 use runi_io::connector::{Connector, StateTarget, StoredState};
-use runi_io::dataset::DatasetState;
+use runi_io::dataset::{DatasetState, RowIntegrity};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::run::STATE_DIVERGED;
 use runi_model::ir::{DataLocation, Pipeline, StorageFormat, UpstreamSink};
 use runi_model::location_pattern::is_same_location;
 
-/// Checks that no source reads such outdated rows.
+/// Checks that no other tool has changed the table of a materialized step that `pipeline` reads.
+/// The step checks this too, but it may be excluded from the run.
+///
+/// # Errors
+/// If one has, or the table cannot be read.
+pub(super) fn reject_modified_steps(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+) -> Result<(), EngineError> {
+    for (node, source) in pipeline.sources().filter(|_| options.recorded) {
+        if !source.is_materialized_step || !source.location.format.is_table() {
+            continue;
+        }
+
+        let stored = find_dataset_in(&source.location, &options.connectors, &options.root)?;
+        let integrity = stored.unwrap_or_default().integrity;
+        if !matches!(integrity, RowIntegrity::Modified | RowIntegrity::Diverged) {
+            continue;
+        }
+
+        let message = format!(
+            "source `{}`: another tool has changed the rows of the materialized step in `{}`; \
+             nothing was read. Reload the scenario with `runi run {scenario} --full-refresh`; if the \
+             rows were added on purpose, keep them with `runi run {scenario} --adopt`, without \
+             excluding the step",
+            node.name,
+            source.location.path,
+            scenario = pipeline.written_slug(),
+        );
+        return Err(diverged(message));
+    }
+    Ok(())
+}
+
+/// Checks that no source reads a location that its sink has abandoned.
+///
+/// The default location of a sink depends on its mode. After a change of the mode and back, the
+/// name of the sink refers to rows that are older than those which its readers have already seen.
 ///
 /// # Errors
 /// If one does.
@@ -34,14 +69,18 @@ pub(super) fn reject_abandoned_sources(
                 source.location.path,
                 writer = sink.scenario,
             );
-            return Err(EngineError::from(StorageError::External {
-                code: STATE_DIVERGED.id,
-                category: ErrorCategory::Data,
-                message,
-            }));
+            return Err(diverged(message));
         }
     }
     Ok(())
+}
+
+fn diverged(message: String) -> EngineError {
+    EngineError::from(StorageError::External {
+        code: STATE_DIVERGED.id,
+        category: ErrorCategory::Data,
+        message,
+    })
 }
 
 /// The path to which `sink` has written newer rows than those at `location`, if there is one.
