@@ -11,10 +11,12 @@ import time
 from measured import transferred, transferred_since
 
 # SQL leaves these to the engine. Runi and DataFusion sort nulls and divide integers as PostgreSQL does.
+# ClickBench calls `octet_length` on strings, which DuckDB calls `strlen`.
 DUCKDB_SETTINGS = """
     set default_null_order = 'nulls_last_on_asc_first_on_desc';
     set integer_division = true;
     set enable_progress_bar = false;
+    create macro octet_length(value) as strlen(value);
 """
 
 
