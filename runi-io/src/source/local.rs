@@ -260,9 +260,7 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
             path: full,
         });
     } else if kind.is_some() {
-        let message = "is a pipe, a socket or a device; copy the data to a regular file, because \
-             a run may read it twice";
-        return Err(spec.bad_input(pattern, message));
+        return Err(special_file(spec, pattern));
     } else if is_glob(pattern) {
         files = glob(spec)?;
     }
@@ -277,7 +275,8 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
 /// Finds the files of a source with their versions, sorted by path.
 ///
 /// # Errors
-/// As [`list_paths`]. Also when a link leads out of the workspace, or to the metadata of a dataset.
+/// As [`list_paths`]. Also when a matching path is not a regular file, or is a link that leads
+/// nowhere, out of the workspace, or to the metadata of a dataset.
 pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
     let files = list_paths(spec)?;
 
@@ -300,11 +299,40 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
                 &found,
                 &found,
             )),
-            _ => check_target(spec, path).and_then(|()| data_file(spec, path.clone())),
+            _ => {
+                check_regular(spec, path)?;
+                check_target(spec, path)?;
+                data_file(spec, path.clone())
+            }
         }
     };
     let described: Vec<_> = files.par_iter().map(describe).collect();
     described.into_iter().collect()
+}
+
+/// Checks that `path` is a regular file, or a link to one.
+fn check_regular(spec: &SourceSpec<'_>, path: &Path) -> Result<(), StorageError> {
+    let name = display_path(spec.root, path);
+
+    match (stat(path)?, path.read_link()) {
+        (Some(found), _) if !found.is_file() => Err(special_file(spec, &name)),
+        (None, Ok(target)) => {
+            let message = format!(
+                "is a symbolic link to `{}`, which does not exist; restore the target, or delete \
+                 the link",
+                target.display()
+            );
+            Err(spec.bad_input(&name, message))
+        }
+        // Reading reports a file that was deleted after the listing.
+        _ => Ok(()),
+    }
+}
+
+fn special_file(spec: &SourceSpec<'_>, name: &str) -> StorageError {
+    let message = "is a pipe, a socket or a device; copy the data to a regular file, because a run \
+         may read it twice";
+    spec.bad_input(name, message)
 }
 
 /// Checks that the links in `path` lead to a place that the source could also name itself.
@@ -421,24 +449,16 @@ fn walk(
             continue;
         }
         let kind = entry.file_type().map_err(StorageError::io("read", &path))?;
-        // This follows links to files but not to directories, so a link cannot cause an endless
-        // loop.
+        // Links to directories are not followed, so they cannot cause a loop. Everything else is
+        // listed even if it cannot be read, so that a source that matches it fails.
         if kind.is_dir() {
             walk(&path, include_hidden, found)?;
-        } else if kind.is_file() || may_be_file(&path) {
+        } else if kind.is_file() || !path.is_dir() {
             let is_link = kind.is_symlink();
             found.push(ListedPath { path, is_link });
         }
     }
     Ok(())
-}
-
-/// A link that cannot be followed counts as a file, so that the error surfaces if it is read.
-fn may_be_file(link: &Path) -> bool {
-    match stat(link) {
-        Ok(target) => target.is_some_and(|target| target.is_file()),
-        Err(_) => true,
-    }
 }
 
 fn glob(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {
