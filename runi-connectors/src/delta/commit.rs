@@ -11,7 +11,7 @@ use super::data_file::{NewFile, with_original_paths};
 use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::log::url;
-use super::restore::RestoreActions;
+use super::restore::{RestoreActions, RestoredState};
 use super::state::{StateNumber, Witness};
 use super::storage::FilePlacement;
 use super::time_travel::with_commit_timestamp;
@@ -258,11 +258,15 @@ impl DeltaChange {
         self.check_allowed(config, &actions)?;
 
         let new_state = match restored {
-            Some(mut restored) => {
+            Some(RestoredState {
+                state: mut restored,
+                integrity,
+            }) => {
                 let current = stored.state.as_ref();
                 let mut witness = Witness::after(Some(found), current, &actions).await?;
                 // The restored files are also in earlier versions.
                 witness.added_file = None;
+                witness.unresolved = integrity;
                 witness.checksum = Witness::of(&restored).and_then(|earlier| earlier.checksum);
 
                 if let Some(current) = current {

@@ -24,9 +24,17 @@ pub(super) struct RestoreActions {
     pub(super) metadata: Option<Metadata>,
     /// The earlier state, so that the undone loads count as missing. `None` if Runi had not loaded
     /// the table yet.
-    pub(super) state: Option<DatasetState>,
+    pub(super) state: Option<RestoredState>,
     /// The IDs of the runs whose rows are undone, oldest first.
     pub(super) runs: Vec<String>,
+}
+
+/// The state of the version that is restored.
+#[derive(Debug)]
+pub(super) struct RestoredState {
+    pub(super) state: DatasetState,
+    /// `Modified` if that version includes changes by another tool, and otherwise `Intact`.
+    pub(super) integrity: RowIntegrity,
 }
 
 impl RestoreActions {
@@ -112,27 +120,28 @@ fn restored_metadata(
 async fn restored_state(
     earlier: &DeltaTable,
     version: u64,
-) -> Result<Option<DatasetState>, CommitError> {
-    let mut stored = state_of(earlier).await?;
+) -> Result<Option<RestoredState>, CommitError> {
+    let stored = state_of(earlier).await?;
     if stored.integrity == RowIntegrity::Diverged {
         return Err(CommitError::Rejected(format!(
             "it no longer knows what had been loaded at version {version}; choose a later \
              version, a multiple of 100, or for a stream one with the operation `optimize`"
         )));
     }
+    let Some(mut state) = stored.state else {
+        return Ok(None);
+    };
 
-    if let Some(state) = &mut stored.state
-        && stored.integrity == RowIntegrity::Emptied
-    {
-        state.writers.clear();
-    }
-    // The new witness will not show that another tool had changed these rows.
-    if let Some(state) = &mut stored.state
-        && stored.integrity != RowIntegrity::Intact
-    {
+    let mut integrity = stored.integrity;
+    if integrity != RowIntegrity::Intact {
         state.validation = None;
     }
-    Ok(stored.state)
+    // A state without loads describes an empty table exactly.
+    if integrity == RowIntegrity::Emptied {
+        state.writers.clear();
+        integrity = RowIntegrity::Intact;
+    }
+    Ok(Some(RestoredState { state, integrity }))
 }
 
 fn files(state: &DeltaTableState) -> BTreeMap<String, Add> {

@@ -686,6 +686,21 @@ fn a_foreign_restore_rewinds_the_state_even_after_further_commits() {
 }
 
 #[test]
+fn a_restore_has_the_integrity_of_the_restored_version() {
+    let table = Table::with_days(1);
+    table.foreign_append(8);
+    table.foreign_append(9);
+
+    table.maintain(MaintenanceTask::Restore(1));
+    assert_eq!(table.rows(), ["1", "8"]);
+    assert_eq!(table.status(), (RowIntegrity::Modified, 1));
+
+    table.maintain(MaintenanceTask::Restore(0));
+    assert_eq!(table.rows(), ["1"]);
+    assert_eq!(table.status(), (RowIntegrity::Intact, 1));
+}
+
+#[test]
 fn a_foreign_restore_to_a_version_without_its_state_diverges() {
     let table = Table::with_days(2);
     fs::remove_file(table.state_file(0)).unwrap();
