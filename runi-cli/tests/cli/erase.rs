@@ -740,6 +740,27 @@ fn the_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
 }
 
 #[test]
+fn a_table_that_another_variable_value_named_is_reported_until_it_is_erased() {
+    let space = table_of("@sink(type=delta, path=\"out/eu\", contract=Readable, mode=append)");
+    space.write(
+        "Runi.toml",
+        space.text("Runi.toml") + "\n[vars]\nregion = \"us\"\n",
+    );
+    space.replace("features/shop.dsl", "out/eu", "out/${region}");
+
+    space
+        .runi(&["privacy", "erase", ANN, "--yes"])
+        .exits(1)
+        .stdout_has(&["no sink names", "`out/eu`", "`--var`"]);
+    assert_eq!(column(&space, "out/eu", "id"), ["7", "8"]);
+
+    space
+        .runi(&["privacy", "erase", ANN, "--var", "region=eu", "--yes"])
+        .exits(0);
+    assert_eq!(column(&space, "out/eu", "id"), ["8"]);
+}
+
+#[test]
 fn the_database_table_of_a_removed_sink_is_named() {
     let sink = |table: &str| {
         format!(

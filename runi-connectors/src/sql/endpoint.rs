@@ -46,8 +46,7 @@ pub(super) struct TableAddress {
     /// The address of the database, or the path of its file.
     database: String,
     pub(super) table: TableName,
-    /// The full address. A file's address has a scheme too, which identifies its connector in a
-    /// commit journal.
+    /// The [qualified path](DataLocation::qualified_path).
     pub(super) display_name: String,
 }
 
@@ -82,11 +81,7 @@ impl TableAddress {
                     connection: connection.clone(),
                     database: database.to_owned(),
                     table,
-                    display_name: if connection.is_some() {
-                        path.clone()
-                    } else {
-                        format!("{}://{path}", system.name())
-                    },
+                    display_name: location.qualified_path(),
                 })
             }
             _ => Err(StorageError::NoConnector { path: path.clone() }),

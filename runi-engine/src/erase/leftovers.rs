@@ -8,7 +8,7 @@ use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_io::run_log::{LogEntry, RunLog};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{DataLocation, Pipeline, StorageFormat};
+use runi_model::ir::Pipeline;
 use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,7 +40,7 @@ pub(super) fn leftover_outputs(
     covered.extend(searched().map(|target| LocationPattern::new(&target.location.path)));
     for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
         let location = options.connectors.written(&sink.dataset_location());
-        covered.push(LocationPattern::new(&logged_path(&location)));
+        covered.push(LocationPattern::new(&location.qualified_path()));
     }
 
     let mut leftovers = Leftovers::default();
@@ -49,7 +49,8 @@ pub(super) fn leftover_outputs(
         Ok(damaged) if damaged.is_empty() => {}
         Ok(damaged) => leftovers.not_reached.push(format!(
             "`.runi/runs/log.jsonl` has damaged lines ({}), which may name outputs that no sink \
-             names now; restore them, or look for such outputs yourself and delete the lines",
+             names now; restore them from a backup, or check for such outputs yourself and delete \
+             the lines, after which `runi runs --verify` reports a broken hash chain",
             abbreviate(&damaged)
         )),
         Err(error) => leftovers.not_reached.push(format!(
@@ -88,17 +89,6 @@ pub(super) fn leftover_outputs(
         }
     }
     leftovers
-}
-
-/// The run log names a table in a database file with a scheme, as in `sqlite://shop.db/orders`.
-fn logged_path(location: &DataLocation) -> String {
-    match &location.format {
-        StorageFormat::Database {
-            system,
-            connection: None,
-        } => format!("{}://{}", system.name(), location.path),
-        _ => location.path.clone(),
-    }
 }
 
 fn contract_name<'a>(target: &ErasureTarget<'a>) -> Option<&'a str> {

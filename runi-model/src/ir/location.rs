@@ -266,6 +266,19 @@ impl DataLocation {
         }
     }
 
+    /// The path as commit journals and the run log record it. A table in a database file gets a
+    /// scheme that identifies its connector, as in `sqlite://shop.db/orders`.
+    #[must_use]
+    pub fn qualified_path(&self) -> String {
+        match &self.format {
+            StorageFormat::Database {
+                system,
+                connection: None,
+            } => format!("{}://{}", system.name(), self.path),
+            _ => self.path.clone(),
+        }
+    }
+
     /// The scheme of an address, such as `s3` of `s3://bucket/rows.csv`; `None` for a path.
     #[must_use]
     pub fn scheme(&self) -> Option<&str> {
