@@ -690,6 +690,14 @@ impl RowSearch<'_> {
     }
 }
 
+/// A spec that lists every file that the source may read, even if it skips a dangling link.
+fn listing_spec<'a>(location: &'a DataLocation, root: &'a Path) -> SourceSpec<'a> {
+    SourceSpec {
+        skips_dangling_links: true,
+        ..SourceSpec::of(&location.path, location, None, root)
+    }
+}
+
 /// The paths of the datasets that a source reaches through a partition, a link, or a data file of a
 /// Delta table.
 fn indirect_datasets(
@@ -717,7 +725,7 @@ fn indirect_datasets(
     // The source reports the errors of its listing.
     let root = &options.root;
     let real_root = root.canonicalize().unwrap_or_else(|_| root.clone());
-    let spec = SourceSpec::of(&location.path, location, None, root);
+    let spec = listing_spec(location, root);
     let mut files = list_paths(&spec).unwrap_or_default();
     // One regular file stands for all others in its directory.
     files.dedup_by(|file, kept| {
@@ -1014,7 +1022,7 @@ fn outputs_of_intervals(
     options: &RunOptions,
 ) -> Result<Vec<Vec<Interval>>, StorageError> {
     let connector = options.connectors.get(source)?;
-    let spec = SourceSpec::of(&source.path, source, None, &options.root);
+    let spec = listing_spec(source, &options.root);
     let paths: Vec<String> = if source.format.is_table() {
         match connector.source().map(|tables| tables.status(&spec, None)) {
             None | Some(Err(StorageError::NoInput { .. })) => Vec::new(),

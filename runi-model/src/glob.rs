@@ -1,6 +1,7 @@
 //! Glob patterns of paths. `*` and `?` do not match `/`.
 
 use globset::{GlobBuilder, GlobSet};
+use std::path::Path;
 
 const SPECIAL: [char; 4] = ['*', '?', '[', '{'];
 
@@ -25,6 +26,20 @@ pub fn matcher(pattern: &str) -> Option<GlobSet> {
 pub fn compile(pattern: &str, syntax: &GlobBuilder<'_>) -> Option<GlobSet> {
     let glob = syntax.build().ok().filter(|_| pattern.len() <= MAX_PATH)?;
     GlobSet::builder().add(glob).build().ok()
+}
+
+/// Whether `pattern` may match a path below `directory`, which is relative to the same base. `true`
+/// if that cannot be decided, as for alternatives that contain a `/`.
+#[must_use]
+pub fn may_match_below(pattern: &str, directory: &Path) -> bool {
+    if directory.as_os_str().is_empty() {
+        return true;
+    }
+
+    let recursive = Some(pattern).filter(|pattern| pattern.ends_with("**"));
+    parents(pattern)
+        .chain(recursive)
+        .any(|prefix| matcher(prefix).is_none_or(|prefix| prefix.is_match(directory)))
 }
 
 /// The text before the first special character. Every matching path begins with it.

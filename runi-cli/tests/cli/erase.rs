@@ -797,6 +797,27 @@ fn an_erasure_proceeds_with_a_damaged_run_log_and_reports_it() {
     }
 }
 
+#[cfg(unix)]
+#[test]
+fn a_partition_behind_a_link_is_not_reached() {
+    for (link, target) in [
+        ("out/p/id=7", "../../moved"),
+        ("out/p/id=7/part-runi.parquet", "../../../moved"),
+    ] {
+        let space = table_of(
+            "@sink(type=parquet, path=\"out/p\", contract=Readable, mode=replace, partition=id)",
+        );
+        std::fs::rename(space.path(link), space.path("moved")).unwrap();
+        std::os::unix::fs::symlink(target, space.path(link)).unwrap();
+
+        space
+            .runi(&["privacy", "erase", ANN, "--yes"])
+            .exits(1)
+            .stdout_has(&["out/p/id=***/", "is a symbolic link"]);
+        assert!(space.path(link).is_symlink());
+    }
+}
+
 #[test]
 fn a_redirected_output_is_not_a_leftover() {
     let space = table_of("@sink(type=delta, path=\"out/copy\", contract=Readable, mode=append)");

@@ -133,6 +133,11 @@ impl TransactionalSink for LocalConnector {
         let (format, path) = (&spec.location.format, &spec.location.path);
         if !spec.partition.is_empty() {
             let target = path::table_directory(spec.root, path)?;
+            // Removing a link would leave the erased rows in its target.
+            if spec.dataset.is_erasure {
+                state_file::list_confined_directory(&self.stores, &target)?;
+            }
+
             let staging = StagingArea::of(&self.stores, spec, &target, &target)?;
             let directory = LocalDirectory {
                 path: target.clone(),

@@ -121,6 +121,7 @@ impl Execution {
             snapshot: driver_source.and_then(|source| source.snapshot.as_ref()),
             demand,
             hashes_content,
+            skips_dangling_links: source.skips_dangling_links(),
             key: None,
             interrupt: &self.context.interrupt,
         };

@@ -70,6 +70,7 @@ fn open_batch_sources(
             snapshot: None,
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
+            skips_dangling_links: source.skips_dangling_links(),
             key: None,
             interrupt: &context.interrupt,
         };

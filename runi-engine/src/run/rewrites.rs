@@ -194,6 +194,7 @@ fn read(
         options.connectors.read(
             &SourceSpec {
                 read_before,
+                skips_dangling_links: source.skips_dangling_links(),
                 demand: Some(&demand),
                 ..spec
             },

@@ -6,10 +6,10 @@ use super::delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 use super::file::{Blob, DataFile, ReadAt};
 use crate::connector::STATE_DIRECTORY;
 use crate::error::StorageError;
-use crate::path::{is_directory, stat};
+use crate::path::{exists, is_directory, stat};
 use rayon::prelude::*;
 use runi_model::diagnostics;
-use runi_model::glob::{is_glob, matcher};
+use runi_model::glob::{is_glob, matcher, may_match_below};
 use runi_model::ir::Compression;
 use runi_model::lock;
 use std::collections::BTreeSet;
@@ -238,8 +238,8 @@ pub struct ListedPath {
 /// each file, and does not check where links lead.
 ///
 /// # Errors
-/// When there is no file, the path leaves the workspace, the glob pattern is invalid or a directory
-/// cannot be read.
+/// When there is no file, the path leaves the workspace, the glob pattern is invalid, a directory
+/// cannot be read, or a symbolic link may hide files.
 pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {
     let pattern = spec.location.path.as_str();
     let full = resolve(spec)?;
@@ -247,7 +247,7 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
     let mut files = Vec::new();
     let kind = stat(&full)?.map(|found| found.file_type());
     if kind.is_some_and(|kind| kind.is_dir()) {
-        walk(&full, false, &mut files)?;
+        files = list_directory(spec, &full, "**", false)?;
         // Skip empty completion markers, such as `20260105_DONE`.
         files.retain(|ListedPath { path, .. }| {
             path.extension().is_some() || !path.metadata().is_ok_and(|found| found.len() == 0)
@@ -257,7 +257,7 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
     } else if kind.is_some_and(|kind| kind.is_file()) {
         files.push(ListedPath {
             is_link: full.is_symlink(),
-            path: full,
+            path: full.clone(),
         });
     } else if kind.is_some() {
         return Err(special_file(spec, pattern));
@@ -266,6 +266,9 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
     }
 
     if files.is_empty() {
+        for ancestor in full.ancestors().filter(|path| path.is_symlink()) {
+            reject_dangling_link(spec, ancestor)?;
+        }
         return Err(no_input(spec));
     }
     reject_metadata_files(spec, files.iter().map(|file| file.path.as_path()))?;
@@ -276,7 +279,7 @@ pub fn list_paths(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError
 ///
 /// # Errors
 /// As [`list_paths`]. Also when a matching path is not a regular file, or is a link that leads
-/// nowhere, out of the workspace, or to the metadata of a dataset.
+/// out of the workspace or to the metadata of a dataset.
 pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
     let files = list_paths(spec)?;
 
@@ -299,34 +302,14 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
                 &found,
                 &found,
             )),
-            _ => {
-                check_regular(spec, path)?;
-                check_target(spec, path)?;
-                data_file(spec, path.clone())
+            _ if stat(path)?.is_some_and(|found| !found.is_file()) => {
+                Err(special_file(spec, &display_path(spec.root, path)))
             }
+            _ => check_target(spec, path).and_then(|()| data_file(spec, path.clone())),
         }
     };
     let described: Vec<_> = files.par_iter().map(describe).collect();
     described.into_iter().collect()
-}
-
-/// Checks that `path` is a regular file, or a link to one.
-fn check_regular(spec: &SourceSpec<'_>, path: &Path) -> Result<(), StorageError> {
-    let name = display_path(spec.root, path);
-
-    match (stat(path)?, path.read_link()) {
-        (Some(found), _) if !found.is_file() => Err(special_file(spec, &name)),
-        (None, Ok(target)) => {
-            let message = format!(
-                "is a symbolic link to `{}`, which does not exist; restore the target, or delete \
-                 the link",
-                target.display()
-            );
-            Err(spec.bad_input(&name, message))
-        }
-        // Reading reports a file that was deleted after the listing.
-        _ => Ok(()),
-    }
 }
 
 fn special_file(spec: &SourceSpec<'_>, name: &str) -> StorageError {
@@ -429,12 +412,88 @@ fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
-/// Finds all files in `directory` and its subdirectories, except for the state of datasets. They are
-/// sorted by path, because each directory is sorted by name, which is much faster.
+/// What [`walk`] finds, sorted by path.
+#[derive(Default)]
+struct DirectoryEntries {
+    /// Includes special files and unreadable links, so that a source that matches them fails.
+    files: Vec<ListedPath>,
+    /// Links to directories, and dangling links.
+    unfollowed_links: Vec<PathBuf>,
+}
+
+/// The files below `base` that match `pattern`, which is relative to it.
+fn list_directory(
+    spec: &SourceSpec<'_>,
+    base: &Path,
+    pattern: &str,
+    include_hidden: bool,
+) -> Result<Vec<ListedPath>, StorageError> {
+    let matcher = matcher(pattern)
+        .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
+    let mut entries = DirectoryEntries::default();
+    if is_directory(base)? {
+        walk(base, include_hidden, &mut entries)?;
+    }
+
+    for link in &entries.unfollowed_links {
+        let name = link.strip_prefix(base).unwrap_or(link);
+        let may_hide_files = may_match_below(pattern, name);
+
+        if may_hide_files || matcher.is_match(name) {
+            reject_dangling_link(spec, link)?;
+        }
+        if may_hide_files && is_directory(link)? && !is_alias(link, base, pattern, include_hidden) {
+            let message = "is a symbolic link to a directory, which a directory source or a \
+                 wildcard does not follow; put the directory in its place, or read it with a source \
+                 of its own and start the link's name with `_`";
+            return Err(spec.bad_input(&link_name(spec, link), message));
+        }
+    }
+
+    let mut files = entries.files;
+    files.retain(|ListedPath { path, .. }| {
+        path.strip_prefix(base)
+            .is_ok_and(|path| matcher.is_match(path))
+    });
+    Ok(files)
+}
+
+/// Whether a link such as `latest` leads to a directory that is listed under its own name.
+fn is_alias(link: &Path, base: &Path, pattern: &str, include_hidden: bool) -> bool {
+    let (Ok(target), Ok(base)) = (link.canonicalize(), base.canonicalize()) else {
+        return false;
+    };
+
+    target.strip_prefix(base).is_ok_and(|name| {
+        let is_visible = name.iter().all(|part| !is_hidden(&part.to_string_lossy()));
+        (include_hidden || is_visible) && may_match_below(pattern, name)
+    })
+}
+
+/// Fails if the target of `link` does not exist, for example because its volume is not mounted.
+fn reject_dangling_link(spec: &SourceSpec<'_>, link: &Path) -> Result<(), StorageError> {
+    if spec.skips_dangling_links || exists(link)? {
+        return Ok(());
+    }
+
+    let message = "is a symbolic link whose target does not exist; restore the target, or delete \
+         the link";
+    Err(spec.bad_input(&link_name(spec, link), message))
+}
+
+/// The name of a link for messages. Redaction recognizes a partition by the `/` after its value.
+fn link_name(spec: &SourceSpec<'_>, link: &Path) -> String {
+    let name = display_path(spec.root, link);
+    let is_partition = name.rsplit('/').next().is_some_and(|it| it.contains('='));
+    if is_partition { name + "/" } else { name }
+}
+
+/// Finds all entries of `directory` and its subdirectories, except for the state of datasets. They
+/// are sorted by path, because each directory is sorted by name, which is much faster.
 fn walk(
     directory: &Path,
     include_hidden: bool,
-    found: &mut Vec<ListedPath>,
+    found: &mut DirectoryEntries,
 ) -> Result<(), StorageError> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
@@ -448,14 +507,16 @@ fn walk(
         if name == STATE_DIRECTORY || !include_hidden && is_hidden(&name.to_string_lossy()) {
             continue;
         }
+
         let kind = entry.file_type().map_err(StorageError::io("read", &path))?;
-        // Links to directories are not followed, so they cannot cause a loop. Everything else is
-        // listed even if it cannot be read, so that a source that matches it fails.
+        let is_link = kind.is_symlink();
+        // Following a link to a directory could cause a loop, or read the same files twice.
         if kind.is_dir() {
             walk(&path, include_hidden, found)?;
-        } else if kind.is_file() || !path.is_dir() {
-            let is_link = kind.is_symlink();
-            found.push(ListedPath { path, is_link });
+        } else if is_link && stat(&path).is_ok_and(|it| it.is_none_or(|target| target.is_dir())) {
+            found.unfollowed_links.push(path);
+        } else {
+            found.files.push(ListedPath { path, is_link });
         }
     }
     Ok(())
@@ -471,20 +532,11 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {
         .components()
         .skip(fixed.components().count())
         .collect();
-    let matcher = matcher(&rest.to_string_lossy())
-        .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
 
     let base = spec.root.join(fixed);
-    let mut paths = Vec::new();
-    if is_directory(&base)? {
-        // A pattern with a name such as `_logs` explicitly asks for hidden files.
-        let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
-        walk(&base, include_hidden, &mut paths)?;
-    }
-    paths.retain(|ListedPath { path, .. }| {
-        path.strip_prefix(&base)
-            .is_ok_and(|path| matcher.is_match(path))
-    });
+    // A pattern with a name such as `_logs` explicitly asks for hidden files.
+    let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
+    let paths = list_directory(spec, &base, &rest.to_string_lossy(), include_hidden)?;
 
     reject_delta_table(spec, &base, &paths)?;
     Ok(paths)

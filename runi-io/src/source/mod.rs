@@ -140,6 +140,9 @@ pub struct SourceSpec<'a> {
     /// Whether [`InputFile::digest`] must be the hash of the content, even if that means reading
     /// the parts of a file that nothing decodes.
     pub hashes_content: bool,
+    /// Whether a dangling symbolic link counts as a missing file instead of an error. An incremental
+    /// source loses nothing that way: it has read the file, or will read it when it arrives.
+    pub skips_dangling_links: bool,
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
     /// it.
     pub key: Option<&'a FileKey>,
@@ -166,6 +169,7 @@ impl<'a> SourceSpec<'a> {
             snapshot: None,
             demand: None,
             hashes_content: true,
+            skips_dangling_links: false,
             key: None,
             interrupt: &NEVER,
         }

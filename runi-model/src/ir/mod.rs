@@ -337,6 +337,13 @@ impl SourceNode {
     pub fn reads_only_new(&self) -> bool {
         self.only_new || self.since.is_some()
     }
+
+    /// Whether a dangling symbolic link counts as a missing file. A source with `since=last` reads
+    /// it once it arrives, and the output that `type=previous` reads may not exist yet.
+    #[must_use]
+    pub fn skips_dangling_links(&self) -> bool {
+        self.only_new || self.previous
+    }
 }
 
 /// A view: a source or a step.

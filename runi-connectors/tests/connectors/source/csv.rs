@@ -10,8 +10,6 @@ use runi_model::ir::{Compression, CsvDialect, DataLocation, StorageFormat};
 use runi_model::scalar::Date;
 use runi_model::types::{DataType, TimeUnit};
 use std::io::Write;
-#[cfg(unix)]
-use std::path::Path;
 
 fn cell() -> impl Strategy<Value = String> {
     prop_oneof![
@@ -472,41 +470,6 @@ fn nested_files_are_listed_in_the_order_of_their_path_components() {
 
         let listed: Vec<&str> = files.iter().map(|file| &*file.name).collect();
         assert_eq!(listed, names.map(|name| format!("data/{name}")));
-    }
-}
-
-#[cfg(unix)]
-#[test]
-fn a_matching_name_that_is_not_a_regular_file_is_an_error() {
-    let dangling_link: fn(&Path) = |path| std::os::unix::fs::symlink("nowhere", path).unwrap();
-    let socket: fn(&Path) = |path| drop(std::os::unix::net::UnixListener::bind(path).unwrap());
-    let cases = [
-        (
-            dangling_link,
-            "`data/2.csv` is a symbolic link to `nowhere`",
-        ),
-        (socket, "`data/2.csv` is a pipe, a socket or a device"),
-    ];
-
-    for (create, expected) in cases {
-        for pattern in ["data", "data/*.csv"] {
-            let home = tempfile::tempdir().unwrap();
-            let data = home.path().join("data");
-            std::fs::create_dir(&data).unwrap();
-            std::fs::write(data.join("1.csv"), "id\n1\n").unwrap();
-            let location = csv_at(pattern);
-            let spec = SourceSpec::of("rows", &location, None, home.path());
-            let list = || runi_io::source::local::list_files(&spec);
-
-            for unmatched in ["latest", "notes.txt", ".#1.csv"] {
-                create(&data.join(unmatched));
-            }
-            assert_eq!(list().unwrap().len(), 1);
-
-            create(&data.join("2.csv"));
-            let error = list().unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
-        }
     }
 }
 

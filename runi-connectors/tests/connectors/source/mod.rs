@@ -15,6 +15,8 @@ mod csv;
 mod deletion_vectors;
 mod delta_as_parquet;
 mod json;
+#[cfg(unix)]
+mod links;
 #[cfg(feature = "sqlite")]
 mod narrow_read;
 mod splits;

@@ -207,6 +207,7 @@ fn open_sources(
             snapshot: recipe.snapshot.as_ref(),
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
+            skips_dangling_links: source.skips_dangling_links(),
             interrupt: &context.interrupt,
             ..SourceSpec::of(&node.name, &source.location, contract, &context.root)
         };

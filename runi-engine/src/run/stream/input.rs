@@ -52,6 +52,7 @@ impl StreamInput {
     pub(super) fn spec(&self) -> SourceSpec<'_> {
         SourceSpec {
             key: self.key.as_ref(),
+            skips_dangling_links: true,
             ..SourceSpec::of(
                 &self.name,
                 &self.location,

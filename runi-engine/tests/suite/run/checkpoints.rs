@@ -271,6 +271,28 @@ fn files_can_be_moved_away_when_they_are_read() {
     assert_eq!(sizes(&fixture), [1; 3]);
 }
 
+#[cfg(unix)]
+#[test]
+fn a_linked_file_can_arrive_late_and_be_purged_after_it_is_read() {
+    for mode in ["since=last", "stream=true"] {
+        let fixture = fixture();
+        fixture.replace("features/orders.dsl", "since=last", mode);
+        arrive(&fixture, 0);
+        std::os::unix::fs::symlink("../store.csv", fixture.path("in/1.csv")).unwrap();
+        run(&fixture);
+        assert_eq!(sizes(&fixture), [1; 3]);
+
+        fixture.write("store.csv", "id\n1\n-1\n");
+        run(&fixture);
+        assert_eq!(sizes(&fixture), [2; 3]);
+
+        std::fs::remove_file(fixture.path("store.csv")).unwrap();
+        arrive(&fixture, 2);
+        run(&fixture);
+        assert_eq!(sizes(&fixture), [3; 3]);
+    }
+}
+
 #[test]
 fn hashed_keys_need_the_same_mask_key() {
     let fixture = fixture();

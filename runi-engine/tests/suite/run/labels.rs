@@ -879,6 +879,17 @@ fn labels_are_found_through_partitions_and_links() {
         people.edit("");
         people.assert_export_refused("`email`");
     }
+
+    // An incremental source skips this link, and reads the other one.
+    std::os::unix::fs::symlink("nowhere", people.fixture.path("lost.csv")).unwrap();
+    people.location = r#"type=csv, path="l*.csv", since=last"#;
+    people.edit("");
+    people.fixture.replace(
+        "features/export.dsl",
+        r#"type=csv, path="public.csv""#,
+        r#"type=delta, path="public", mode=append"#,
+    );
+    people.assert_export_refused("`email`");
 }
 
 #[test]
