@@ -19,7 +19,9 @@ pub struct StepDatasets {
 /// The materialized steps through which the latest load of a writer has passed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StepRecord {
-    commit: Uuid,
+    /// A dataset with at most this ID already existed during that load. IDs begin with their time.
+    #[serde(rename = "commit")]
+    horizon: Uuid,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     datasets: BTreeSet<Uuid>,
 }
@@ -36,25 +38,59 @@ impl StepDatasets {
         self.ids.is_empty()
     }
 
-    pub(super) fn record(&self, commit: Uuid) -> StepRecord {
+    /// Records the load with the ID `commit`, which follows the `previous` one.
+    pub(super) fn record(&self, commit: Uuid, previous: Option<&StepRecord>) -> StepRecord {
         let ids = self.ids.keys().chain(self.ids.values().flatten());
+        let datasets: BTreeSet<Uuid> = ids.copied().collect();
 
-        StepRecord {
-            commit,
-            datasets: ids.copied().collect(),
-        }
+        // As in a Lamport clock, the horizon never moves back, and it passes each step that the
+        // writer stops using, even if that step's node has a clock that is ahead of this one.
+        let horizon = previous.map_or(commit, |previous| {
+            let dropped = previous.datasets.difference(&datasets).copied();
+            dropped.fold(commit.max(previous.horizon), Ord::max)
+        });
+        StepRecord { horizon, datasets }
     }
 
     /// Whether one of the datasets already existed during the `latest` load, which has not used it.
     pub(super) fn were_bypassed_by(&self, latest: &StepRecord) -> bool {
         let is_unused = |id: &Uuid| !latest.datasets.contains(id);
-        // The ID of a dataset is that of its first commit, which begins with its time.
-        let was_bypassed = |id: &Uuid| is_unused(id) && *id < latest.commit;
+        let was_bypassed = |id: &Uuid| is_unused(id) && *id <= latest.horizon;
 
         // A step that was in use has itself checked the steps before it.
         self.ids
             .iter()
             .filter(|(id, _)| is_unused(id))
             .any(|(id, earlier)| was_bypassed(id) || earlier.iter().any(was_bypassed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ID of a commit on a node whose clock shows `time`.
+    fn at(time: u128) -> Uuid {
+        Uuid::from_u128(time)
+    }
+
+    fn step(id: Uuid) -> StepDatasets {
+        StepDatasets {
+            ids: BTreeMap::from([(id, BTreeSet::new())]),
+        }
+    }
+
+    #[test]
+    fn a_bypass_is_detected_if_the_clock_of_the_step_is_ahead() {
+        let (ahead, no_step) = (step(at(100)), StepDatasets::default());
+        let through_step = ahead.record(at(1), None);
+        assert!(!ahead.were_bypassed_by(&through_step));
+
+        let direct = no_step.record(at(2), Some(&through_step));
+        assert!(ahead.were_bypassed_by(&direct));
+
+        let direct_again = no_step.record(at(3), Some(&direct));
+        assert!(ahead.were_bypassed_by(&direct_again));
+        assert!(!step(at(101)).were_bypassed_by(&direct_again));
     }
 }

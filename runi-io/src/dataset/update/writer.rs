@@ -147,7 +147,7 @@ impl StateUpdate {
         if let Some(steps) = &self.spec.steps
             && (is_incremental || writer.steps.is_some())
         {
-            writer.steps = Some(steps.record(self.commit));
+            writer.steps = Some(steps.record(self.commit, writer.steps.as_ref()));
         }
     }
 
