@@ -13,6 +13,7 @@ use runi_model::glob::{is_glob, matcher, may_match_below};
 use runi_model::ir::Compression;
 use runi_model::lock;
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -384,16 +385,25 @@ pub fn check_inside(spec: &SourceSpec<'_>, path: &Path) -> Result<(), StorageErr
 
 /// The path for messages: relative to `root` if possible, with `/`.
 pub fn display_path(root: &Path, path: &Path) -> String {
-    let text = path
-        .strip_prefix(root)
-        .unwrap_or(path)
-        .to_string_lossy()
-        .into_owned();
+    let text = relative_to(path, root).unwrap_or(path);
+    let text = text.to_string_lossy().into_owned();
     if std::path::MAIN_SEPARATOR == '/' {
         text
     } else {
         text.replace(std::path::MAIN_SEPARATOR, "/")
     }
+}
+
+/// As [`Path::strip_prefix`], which is slow for 100,000 files because it parses both paths.
+fn relative_to<'a>(path: &'a Path, base: &Path) -> Option<&'a Path> {
+    let is_normalized = |rest: &&str| !rest.starts_with(['.', '/']) && !rest.ends_with(['.', '/']);
+    let by_text = || {
+        let base = base.to_str().filter(|base| !base.is_empty())?;
+        let rest = path.to_str()?.strip_prefix(base)?.strip_prefix('/');
+        rest.filter(is_normalized).map(Path::new)
+    };
+
+    by_text().or_else(|| path.strip_prefix(base).ok())
 }
 
 /// A file of a source.
@@ -421,6 +431,27 @@ struct DirectoryEntries {
     unfollowed_links: Vec<PathBuf>,
 }
 
+impl DirectoryEntries {
+    /// Whether `pattern` matches an entry through `link`, but not under its own name below `target`.
+    /// Otherwise, the link is only an alias, such as `latest`. Both paths are relative to `base`.
+    fn gains_matches(&self, base: &Path, link: &Path, target: &Path, pattern: &str) -> bool {
+        let directory = base.join(target);
+        let is_gained = |path: &Path, matches: &dyn Fn(&Path) -> bool| {
+            path.strip_prefix(&directory)
+                .is_ok_and(|rest| matches(&link.join(rest)) && !matches(&target.join(rest)))
+        };
+
+        let glob = matcher(pattern).unwrap_or_default();
+        let first = self.files.partition_point(|file| file.path < directory);
+        let paths = self.files.iter().skip(first).map(|file| &file.path);
+        let mut files = paths.take_while(|path| path.starts_with(&directory));
+        let mut links = self.unfollowed_links.iter();
+
+        files.any(|file| is_gained(file, &|name| glob.is_match(name)))
+            || links.any(|nested| is_gained(nested, &|name| may_match_below(pattern, name)))
+    }
+}
+
 /// The files below `base` that match `pattern`, which is relative to it.
 fn list_directory(
     spec: &SourceSpec<'_>,
@@ -442,7 +473,11 @@ fn list_directory(
         if may_hide_files || matcher.is_match(name) {
             reject_dangling_link(spec, link)?;
         }
-        if may_hide_files && is_directory(link)? && !is_alias(link, base, pattern, include_hidden) {
+        let is_alias = || {
+            let target = walked_target(link, base, include_hidden);
+            target.is_some_and(|target| !entries.gains_matches(base, name, &target, pattern))
+        };
+        if may_hide_files && is_directory(link)? && !is_alias() {
             let message = "is a symbolic link to a directory, which a directory source or a \
                  wildcard does not follow; put the directory in its place, or read it with a source \
                  of its own and start the link's name with `_`";
@@ -451,23 +486,22 @@ fn list_directory(
     }
 
     let mut files = entries.files;
-    files.retain(|ListedPath { path, .. }| {
-        path.strip_prefix(base)
-            .is_ok_and(|path| matcher.is_match(path))
-    });
+    files.retain(|file| relative_to(&file.path, base).is_some_and(|name| matcher.is_match(name)));
     Ok(files)
 }
 
-/// Whether a link such as `latest` leads to a directory that is listed under its own name.
-fn is_alias(link: &Path, base: &Path, pattern: &str, include_hidden: bool) -> bool {
-    let (Ok(target), Ok(base)) = (link.canonicalize(), base.canonicalize()) else {
-        return false;
-    };
+/// The target of `link` relative to `base`, if [`walk`] has visited it.
+fn walked_target(link: &Path, base: &Path, include_hidden: bool) -> Option<PathBuf> {
+    let (target, base) = (link.canonicalize().ok()?, base.canonicalize().ok()?);
+    let name = target.strip_prefix(base).ok()?;
 
-    target.strip_prefix(base).is_ok_and(|name| {
-        let is_visible = name.iter().all(|part| !is_hidden(&part.to_string_lossy()));
-        (include_hidden || is_visible) && may_match_below(pattern, name)
-    })
+    let mut parts = name.iter();
+    let is_walked = parts.all(|part| !is_skipped(part, include_hidden));
+    is_walked.then(|| name.to_owned())
+}
+
+fn is_skipped(name: &OsStr, include_hidden: bool) -> bool {
+    name == STATE_DIRECTORY || !include_hidden && is_hidden(&name.to_string_lossy())
 }
 
 /// Fails if the target of `link` does not exist, for example because its volume is not mounted.
@@ -495,20 +529,19 @@ fn walk(
     include_hidden: bool,
     found: &mut DirectoryEntries,
 ) -> Result<(), StorageError> {
+    let read_error = |error| StorageError::io("read", directory)(error);
     let mut entries = Vec::new();
-    for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
-        let entry = entry.map_err(StorageError::io("read", directory))?;
-        entries.push((entry.file_name(), entry));
+    for entry in std::fs::read_dir(directory).map_err(read_error)? {
+        let entry = entry.map_err(read_error)?;
+        let name = entry.file_name();
+        if !is_skipped(&name, include_hidden) {
+            entries.push((name, entry.file_type().map_err(read_error)?));
+        }
     }
     entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
 
-    for (name, entry) in entries {
-        let path = entry.path();
-        if name == STATE_DIRECTORY || !include_hidden && is_hidden(&name.to_string_lossy()) {
-            continue;
-        }
-
-        let kind = entry.file_type().map_err(StorageError::io("read", &path))?;
+    for (name, kind) in entries {
+        let path = directory.join(name);
         let is_link = kind.is_symlink();
         // Following a link to a directory could cause a loop, or read the same files twice.
         if kind.is_dir() {

@@ -42,6 +42,8 @@ fn a_link_that_may_hide_matching_files_is_an_error() {
         ("in/b", "../other", "in/{a/1,b/1}.csv", DIRECTORY),
         ("in/a/b", "../../other", "in/**/*.csv", DIRECTORY),
         ("in/b", "_old", "in", DIRECTORY),
+        ("in/b", ".", "in/*/*.csv", DIRECTORY),
+        ("in/b", "a", "in/**/b/*.csv", DIRECTORY),
         ("in/b", "a", "in/[bc]/*.csv", DIRECTORY),
     ];
 
