@@ -761,18 +761,44 @@ fn a_table_that_another_variable_value_named_is_reported_until_it_is_erased() {
 }
 
 #[test]
-fn the_database_table_of_a_removed_sink_is_named() {
+fn the_database_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
     let sink = |table: &str| {
         format!(
             "@sink(type=sqlite, path=\"shop.db\", table={table}, contract=Readable, mode=append)"
         )
     };
     let space = table_of(&format!("{}\n  {}", sink("customers"), sink("copy")));
-    let erase = || space.runi(&["privacy", "erase", ANN]).stdout;
-    assert!(!erase().contains("may still exist"));
+    let erase = || space.runi(&["privacy", "erase", ANN, "--yes"]);
 
     space.replace("features/shop.dsl", &sink("copy"), "");
-    assert!(erase().contains("`sqlite://shop.db/copy`, which an earlier run"));
+    erase()
+        .exits(1)
+        .stdout_has(&["no sink names", "`sqlite://shop.db/copy`"]);
+
+    std::fs::remove_file(space.path("shop.db")).unwrap();
+    erase().exits(0);
+}
+
+#[test]
+fn a_damaged_database_of_a_removed_sink_does_not_hide_another_one() {
+    let sink = |file: &str| {
+        format!("@sink(type=sqlite, path=\"{file}\", table=rows, contract=Readable, mode=append)")
+    };
+    let space = table_of(&["a.db", "b.db", "kept.db"].map(sink).join("\n  "));
+    for file in ["a.db", "b.db"] {
+        space.replace("features/shop.dsl", &sink(file), "");
+    }
+    space.write("a.db", "not a database, but long enough for a header");
+    let erase = || space.runi(&["privacy", "erase", ANN, "--yes"]);
+
+    erase()
+        .exits(1)
+        .stdout_has(&["no sink names now: `sqlite://b.db/rows`"]);
+
+    std::fs::remove_file(space.path("b.db")).unwrap();
+    erase()
+        .exits(1)
+        .stdout_has(&["`sqlite://a.db/rows`", "cannot be checked"]);
 }
 
 #[test]

@@ -6,9 +6,11 @@
 use super::targets::ErasureTarget;
 use crate::run::RunOptions;
 use runi_io::StorageError;
+use runi_io::connector::StateTarget;
 use runi_io::run_log::{LogEntry, RunLog};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::Pipeline;
+use runi_model::glob::parents;
+use runi_model::ir::{DataLocation, DatabaseSystem, Pipeline, StorageFormat, is_bucket};
 use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,9 +21,9 @@ const MAX_LISTED_PATHS: usize = 3;
 /// Messages about the outputs that may have the subject's rows.
 #[derive(Default)]
 pub(super) struct Leftovers {
-    /// Local files that still exist, and the parts of the run log that cannot be read.
+    /// The outputs that still exist, and the parts of the run log that cannot be read.
     pub(super) not_reached: Vec<String>,
-    /// Tables and objects. Without their sinks, nothing tells whether they still exist.
+    /// The outputs that cannot be checked, for example because their connection was removed too.
     pub(super) not_searched: Vec<String>,
 }
 
@@ -37,7 +39,8 @@ pub(super) fn leftover_outputs(
 
     // Only paths count, because sinks can be renamed, and their default names are positional.
     let mut covered = vec![LocationPattern::new(".runi")];
-    covered.extend(searched().map(|target| LocationPattern::new(&target.location.path)));
+    covered
+        .extend(searched().map(|target| LocationPattern::new(&target.location.qualified_path())));
     for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
         let location = options.connectors.written(&sink.dataset_location());
         covered.push(LocationPattern::new(&location.qualified_path()));
@@ -58,27 +61,50 @@ pub(super) fn leftover_outputs(
         )),
     }
 
+    let mut failed_stores = BTreeSet::new();
     for (scenario, paths) in written {
-        let (mut files, mut unverified) = (Vec::new(), Vec::new());
+        let (mut existing, mut unverified) = (Vec::new(), Vec::new());
         for path in paths {
-            let location = LocationPattern::new(&path);
-            if covered.iter().any(|it| it.overlaps(&location)) {
+            let pattern = LocationPattern::new(&path);
+            if covered.iter().any(|it| it.overlaps(&pattern)) {
+                continue;
+            }
+            if pattern.is_local() {
+                existing.extend(options.root.join(&path).exists().then_some(path));
                 continue;
             }
 
-            if !location.is_local() {
-                unverified.push(path);
-            } else if options.root.join(&path).exists() {
-                files.push(path);
+            // A store that is down would time out once for each of its objects.
+            let store = store_of(&path).to_owned();
+            let location =
+                remote_location(&path, pipelines).filter(|_| !failed_stores.contains(&store));
+            match location.map(|location| has_data(&location, options)) {
+                Some(Ok(true)) => existing.push(path),
+                Some(Ok(false)) => {}
+                Some(Err(error)) => {
+                    failed_stores.insert(store);
+                    // A bucket or its credentials may be gone for good. A database is local, or
+                    // still in use.
+                    let section = if is_bucket(&path) {
+                        &mut leftovers.not_searched
+                    } else {
+                        &mut leftovers.not_reached
+                    };
+                    section.push(format!(
+                        "`{path}`, which an earlier run of `{scenario}` wrote, and which cannot be \
+                         checked: {error}"
+                    ));
+                }
+                None => unverified.push(path),
             }
         }
 
-        if !files.is_empty() {
+        if !existing.is_empty() {
             leftovers.not_reached.push(format!(
-                "an earlier run of `{scenario}` wrote files that no sink names now: {}; erase again \
-                 with the sink or the `--var` of that run, or delete them if they are no longer \
-                 needed",
-                abbreviate(&files)
+                "an earlier run of `{scenario}` wrote outputs that no sink names now: {}; erase \
+                 again with the sink or the `--var` of that run, or delete them if they are no \
+                 longer needed",
+                abbreviate(&existing)
             ));
         }
         if !unverified.is_empty() {
@@ -89,6 +115,54 @@ pub(super) fn leftover_outputs(
         }
     }
     leftovers
+}
+
+/// The bucket of an object, or the database of a table.
+fn store_of(path: &str) -> &str {
+    let mut directories = parents(path);
+    let store = if is_bucket(path) {
+        directories.nth(2)
+    } else {
+        directories.next_back()
+    };
+    store.unwrap_or(path)
+}
+
+/// The object or database table at a [logged path](DataLocation::qualified_path). A table on a
+/// server needs the connection of a current source or sink in the same database.
+fn remote_location(path: &str, pipelines: &[&Pipeline]) -> Option<DataLocation> {
+    if is_bucket(path) {
+        // The format does not matter for a listing.
+        return Some(DataLocation::new(path, StorageFormat::Arrow));
+    }
+
+    let (scheme, table) = path.split_once("://")?;
+    if let Some(system) = DatabaseSystem::parse(scheme).filter(|system| system.is_embedded()) {
+        let connection = None;
+        let format = StorageFormat::Database { system, connection };
+        return Some(DataLocation::new(table, format));
+    }
+
+    let mut known = pipelines.iter().flat_map(|pipeline| {
+        let sources = pipeline.sources().map(|(_, source)| &source.location);
+        sources.chain(pipeline.sinks.iter().map(|sink| &sink.location))
+    });
+    let sibling =
+        known.find(|it| it.format.is_database() && store_of(&it.path) == store_of(path))?;
+    Some(DataLocation::new(path, sibling.format.clone()))
+}
+
+/// Whether a table has rows, or a store has an object at or below the path.
+fn has_data(location: &DataLocation, options: &RunOptions) -> Result<bool, StorageError> {
+    let (connectors, root) = (&options.connectors, &options.root);
+    let store = connectors.get(location)?.state();
+    let store = store.ok_or_else(|| StorageError::no_connector(location))?;
+    let target = StateTarget { root, location };
+
+    if location.format.is_database() {
+        return Ok(store.load(&target)?.has_rows);
+    }
+    Ok(store.has_objects_below(&target)? || !connectors.file_names(location, root)?.is_empty())
 }
 
 fn contract_name<'a>(target: &ErasureTarget<'a>) -> Option<&'a str> {

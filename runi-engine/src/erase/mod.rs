@@ -336,9 +336,7 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
                 .to_owned(),
         ),
         Some(
-            "outputs that no scenario writes any more, or that an earlier `--var` or override \
-             has named"
-                .to_owned(),
+            "outputs that no sink names any more, and that the run log does not record".to_owned(),
         ),
         Some(
             "masked values in columns that no sink writes any more, and free text that only \

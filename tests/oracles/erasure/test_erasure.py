@@ -199,6 +199,44 @@ def test_nothing_remains(workspace, s3, tmp_path):
     ]
 
 
+KEPT = """Feature: Shop
+
+Scenario: Customers
+  @source(type=csv, path="in/customers.csv", contract=Customer) as customers
+  @sink(type=postgres, connection=shop, table="erasure.kept", contract=Customer)
+"""
+
+
+@pytest.mark.parametrize(
+    "location",
+    [
+        'type=postgres, connection=shop, table="erasure.removed"',
+        'type=csv, path="s3://bucket/erasure/removed.csv"',
+        'type=delta, path="s3://bucket/erasure/removed"',
+        'type=parquet, path="s3://bucket/erasure/removed", partition=tier',
+    ],
+)
+def test_the_output_of_a_removed_sink_is_reported_until_it_is_deleted(
+    workspace, s3, location
+):
+    header = "id,email,note,tier\n"
+    erase = ["privacy", "erase", f"Customer.email={EMAIL}", "--yes"]
+    workspace.write("in/customers.csv", f"{header}{ID},{EMAIL},,7\n")
+    workspace.write(
+        "features/shop.dsl", f"{KEPT}  @sink({location}, contract=Customer)\n"
+    )
+    workspace.run("run")
+
+    workspace.write("in/customers.csv", header)
+    workspace.write("features/shop.dsl", KEPT)
+    assert "no sink names" in workspace.run(*erase, exit=1)
+
+    sql("drop table if exists erasure.removed")
+    for key in s3.all_keys("erasure/"):
+        s3.delete(key)
+    assert "an earlier run" not in workspace.run(*erase)
+
+
 REPLAY = """Feature: Replay
 
 Scenario: Orders
