@@ -131,6 +131,10 @@ pub struct DatasetState {
     write_order: WriteOrder,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
+    /// Whether another tool has changed loaded rows since the dataset last started over. The
+    /// [`RowIntegrity`] shows this only until the next commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_foreign_changes: bool,
     /// Set if the state was created for existing rows, which any writer may have loaded. Has the IDs
     /// of the writers that have accepted these rows, even if a restore has since undone their loads.
     #[serde(default, skip_serializing_if = "Option::is_none")]

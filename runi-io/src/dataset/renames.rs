@@ -64,13 +64,14 @@ impl DatasetState {
             .collect()
     }
 
-    /// Whether an erasure, a replay or another writer has changed the rows. Loading old input again
-    /// could undo that.
+    /// Whether an erasure, a replay, another writer or another tool has changed the rows. Loading
+    /// old input again could undo that.
     #[must_use]
     pub fn has_outside_changes(&self, spec: &DatasetSpec) -> bool {
         let mut writers = self.writers.values();
 
         self.erasure.is_some()
+            || self.has_foreign_changes
             || writers.any(|writer| writer.last_ad_hoc_load.is_some())
             || !self.other_writers(spec).is_empty()
     }

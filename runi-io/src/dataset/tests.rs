@@ -813,6 +813,22 @@ mod batches {
     }
 
     #[test]
+    fn the_change_of_another_tool_is_remembered_until_a_full_refresh() {
+        let (mut table, spec) = (Table::default(), merge(&["id"]));
+        table.load(&spec, &batch("a"));
+        assert!(!table.state().has_outside_changes(&spec));
+
+        table.0.integrity = RowIntegrity::Modified;
+        table.load(&spec, &batch("b"));
+        table.load(&spec, &batch("c"));
+        assert!(table.state().has_outside_changes(&spec));
+
+        let refresh = resolving(Resolution::FullRefresh, spec.clone());
+        table.load(&refresh, &batch("c"));
+        assert!(!table.state().has_outside_changes(&spec));
+    }
+
+    #[test]
     fn an_overwrite_with_the_same_bytes_keeps_the_data_version() {
         let mut table = Table::default();
         let versions = [2, 2, 3].map(|rows| {

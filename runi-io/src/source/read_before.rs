@@ -13,11 +13,12 @@ use runi_model::ir::{Compression, CsvDialect, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
+use std::cell::LazyCell;
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
@@ -146,7 +147,7 @@ pub struct ReadBefore {
     /// See [`ReadBefore::later_files`].
     later_files: Mutex<BTreeMap<String, LaterFiles>>,
     /// The [`FileStamp::identity`] of each listed file, by path.
-    identities: Mutex<BTreeMap<String, Fingerprint>>,
+    identities: Mutex<HashMap<Arc<str>, Fingerprint>>,
     /// The files that an earlier run has read under another name, by their new one.
     renamed: Mutex<ReadFiles>,
     /// See [`ReadBefore::is_feed`].
@@ -300,7 +301,6 @@ impl ReadBefore {
         // A reread applies files in path order, which must not reverse the order of their arrival.
         let arrival = |(file, _): &(DataFile, Content)| self.arrival(&file.name);
         let may_reread = is_repeatable && listed.iter().skip(first).map(arrival).is_sorted();
-        let rewritten_arrival = self.arrival(&rewritten.name);
 
         // A file before one that is gone would replace the newer rows of that one.
         let gone = self
@@ -316,11 +316,14 @@ impl ReadBefore {
             gone: gone.map(shown),
             ..LaterFiles::default()
         };
+        let mut oldest_rewritten = u64::MAX;
         for (index, (file, content)) in listed.iter().enumerate().skip(first) {
+            let arrival = self.arrival(&file.name);
             match content {
-                Content::New | Content::Rewritten => {}
-                // The rewritten file has replaced the rows of this one before.
-                _ if self.arrival(&file.name) < rewritten_arrival => {}
+                Content::New => {}
+                Content::Rewritten => oldest_rewritten = oldest_rewritten.min(arrival),
+                // Each rewritten file before this one has already replaced its rows once.
+                _ if arrival < oldest_rewritten => {}
                 _ if may_reread && index >= first_reread => later.reread += 1,
                 _ => later.skipped += 1,
             }
@@ -380,7 +383,7 @@ impl ReadBefore {
             records: file.rows,
             at: now,
             arrival: self.arrival(&file.path),
-            identity: lock(&self.identities).get(&file.path).copied(),
+            identity: lock(&self.identities).get(file.path.as_str()).copied(),
         }
     }
 
@@ -422,7 +425,7 @@ impl ReadBefore {
         for name in lock(&self.confirmed).iter() {
             if let Some(stamp) = files.get_mut(name) {
                 stamp.at = now;
-                stamp.identity = lock(&self.identities).get(name).copied();
+                stamp.identity = lock(&self.identities).get(name.as_str()).copied();
             }
         }
         files
@@ -450,17 +453,26 @@ impl ReadBefore {
         spec: &SourceSpec<'_>,
         files: &[DataFile],
     ) -> Result<BTreeSet<String>, StorageError> {
+        let mut identities = lock(&self.identities);
         let mut unknown: BTreeMap<Fingerprint, &DataFile> = BTreeMap::new();
         for file in files {
             let Some(identity) = file.identity() else {
                 continue;
             };
             let identity = Fingerprint::of([&spec.location.path, &identity]);
-            lock(&self.identities).insert(file.name.to_string(), identity);
+            identities.insert(Arc::clone(&file.name), identity);
             if !self.files.contains_key(&*file.name) {
                 unknown.insert(identity, file);
             }
         }
+        drop(identities);
+
+        // Renaming a directory renames all of its files, so each lookup has to be cheap.
+        let names = LazyCell::new(|| HashSet::<&str>::from_iter(files.iter().map(|it| &*it.name)));
+        let is_listed = |name: &str, stamp: &FileStamp| {
+            let has_hidden_name = |file: &DataFile| hidden_name(&file.name, &stamp.digest) == name;
+            names.contains(name) || Self::is_hidden(name) && files.iter().any(has_hidden_name)
+        };
 
         let mut paths = BTreeSet::new();
         for (name, stamp) in &self.files {
@@ -469,13 +481,8 @@ impl ReadBefore {
             };
 
             let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
-            let is_listed = |other: &DataFile| {
-                &*other.name == name.as_str()
-                    || name.starts_with(HIDDEN_PREFIX)
-                        && hidden_name(&other.name, &stamp.digest) == *name
-            };
             if !self.files.contains_key(&new_name)
-                && !files.iter().any(is_listed)
+                && !is_listed(name, stamp)
                 && content_digest(file)? == stamp.digest
             {
                 lock(&self.renamed).insert(new_name, stamp.clone());

@@ -594,6 +594,31 @@ fn a_rewritten_file_is_reported_if_a_later_file_is_gone() {
 }
 
 #[test]
+fn an_export_with_fewer_files_replaces_the_previous_one() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.write("in/b.csv", "id,at,v\n2,,2\n");
+    load(&fixture, "1,,1\n");
+    std::fs::remove_file(fixture.path("in/b.csv")).unwrap();
+
+    load(&fixture, "1,,10\n2,,20\n");
+    assert_eq!(stored(&fixture, "v"), [10, 20]);
+}
+
+#[test]
+fn each_rewritten_file_is_checked_against_the_files_that_arrived_after_it() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.write("in/b.csv", "id,at,v\n1,,80\n2,,2\n");
+    fixture.write("in/c.csv", "id,at,v\n1,,85\n");
+    fixture.run(1);
+    load(&fixture, "3,,3\n");
+
+    // `c.csv` arrived before the first rewritten file, but not before the second one.
+    fixture.write("in/b.csv", "id,at,v\n1,,80\n2,,22\n");
+    assert_fails(&fixture, "3,,44\n", "E0848");
+    assert_eq!(stored(&fixture, "v"), [2, 3, 85]);
+}
+
+#[test]
 fn a_rewritten_file_does_not_quarantine_the_rows_of_later_files_twice() {
     let fixture = fixture(KEY, "since=last", "merge");
     fixture.replace(

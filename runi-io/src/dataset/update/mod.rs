@@ -272,6 +272,8 @@ impl StateUpdate {
         if self.starts_over() || is_confirmed {
             state.erasure = None;
         }
+        state.has_foreign_changes = !self.starts_over()
+            && current.is_some_and(|state| state.has_foreign_changes || baseline.is_modified());
 
         let data_version = match &self.change {
             LoadChange::Confirmation(_) if !baseline.is_modified() => state.data_version,
@@ -732,6 +734,7 @@ impl StateUpdate {
             times: TimeIndex::default(),
             write_order: WriteOrder::default(),
             has_untracked_rows: self.baseline.has_rows,
+            has_foreign_changes: false,
             adopters: (self.baseline.has_rows && self.baseline.is_modified()).then(BTreeSet::new),
             lacks_load_column: false,
             witness: None,
