@@ -726,13 +726,13 @@ fn the_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
     // A renamed scenario still writes the same paths.
     space.replace("features/shop.dsl", "Scenario: Customers", "Scenario: All");
     let preview = space.runi(&["privacy", "erase", ANN]);
-    assert!(!preview.stdout.contains("no sink names"));
+    assert!(!preview.stdout.contains("no sink names now"));
     space.replace("features/shop.dsl", "Scenario: All", "Scenario: Customers");
 
     space.replace("features/shop.dsl", copy, "");
     erase()
         .exits(1)
-        .stdout_has(&["no sink names", "`out/copy`"]);
+        .stdout_has(&["no sink names now", "`out/copy`"]);
     assert_eq!(column(&space, "out/customers", "id"), ["8"]);
 
     std::fs::remove_dir_all(space.path("out/copy")).unwrap();
@@ -751,7 +751,7 @@ fn a_table_that_another_variable_value_named_is_reported_until_it_is_erased() {
     space
         .runi(&["privacy", "erase", ANN, "--yes"])
         .exits(1)
-        .stdout_has(&["no sink names", "`out/eu`", "`--var`"]);
+        .stdout_has(&["no sink names now", "`out/eu`", "`--var`"]);
     assert_eq!(column(&space, "out/eu", "id"), ["7", "8"]);
 
     space
@@ -773,7 +773,7 @@ fn the_database_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
     space.replace("features/shop.dsl", &sink("copy"), "");
     erase()
         .exits(1)
-        .stdout_has(&["no sink names", "`sqlite://shop.db/copy`"]);
+        .stdout_has(&["no sink names now", "`sqlite://shop.db/copy`"]);
 
     std::fs::remove_file(space.path("shop.db")).unwrap();
     erase().exits(0);

@@ -229,7 +229,7 @@ def test_the_output_of_a_removed_sink_is_reported_until_it_is_deleted(
 
     workspace.write("in/customers.csv", header)
     workspace.write("features/shop.dsl", KEPT)
-    assert "no sink names" in workspace.run(*erase, exit=1)
+    assert "no sink names now" in workspace.run(*erase, exit=1)
 
     sql("drop table if exists erasure.removed")
     for key in s3.all_keys("erasure/"):
