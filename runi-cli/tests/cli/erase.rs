@@ -780,6 +780,24 @@ fn the_database_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
 }
 
 #[test]
+fn the_table_of_a_removed_sink_is_searched_if_a_source_reads_it() {
+    let table = "type=sqlite, path=\"shop.db\", table=customers, contract=Readable";
+    let space = table_of(&format!("@sink({table}, mode=append)"));
+    let scenario = format!("Scenario: Shared\n  @source({table}) as shared");
+    space.write(
+        "features/shop.dsl",
+        format!("Feature: Shop\n\n{scenario}\n"),
+    );
+    let erase = |email: &str| {
+        let subject = format!("Readable.email={email}");
+        space.runi(&["privacy", "erase", &subject, "--yes"])
+    };
+
+    erase("eve@example.com").exits(0);
+    erase("ann@example.com").exits(1).stdout_has(&["shop.db"]);
+}
+
+#[test]
 fn a_damaged_database_of_a_removed_sink_does_not_hide_another_one() {
     let sink = |file: &str| {
         format!("@sink(type=sqlite, path=\"{file}\", table=rows, contract=Readable, mode=append)")

@@ -102,8 +102,9 @@ pub(super) fn leftover_outputs(
         if !existing.is_empty() {
             leftovers.not_reached.push(format!(
                 "an earlier run of `{scenario}` wrote outputs that no sink names now: {}; erase \
-                 again with the sink or the `--var` of that run, or delete them if they are no \
-                 longer needed",
+                 again with the sink or the `--var` of that run, or delete them if nothing else \
+                 uses them. If another tool writes them now, add a source for each, so that an \
+                 erasure searches it",
                 abbreviate(&existing)
             ));
         }

@@ -653,6 +653,30 @@ def test_erasure(workspace, tmp_path):
     workspace.expect("select count(*) from people where amount > 1", ["2"])
 
 
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_erasure_reports_the_table_of_a_removed_sink(workspace, system):
+    person = contract(
+        "Person",
+        "id string @required @pii(name) @access(support)",
+        "@key(id)",
+        "@classification(restricted)",
+    )
+    erase = ["privacy", "erase", "Person.id=Annabel", "--yes"]
+
+    def declare(rows, *tables):
+        write = "".join(sinks(it, "contract=Person", [system]) for it in tables)
+        load = scenario("Load", 'type=csv, path="in.csv", contract=Person', write)
+        workspace.write_all(files(person, load, **{"in.csv": rows}))
+
+    declare("id\nAnnabel\nBob\n", "kept", "removed")
+    workspace.run("run")
+    declare("id\nBob\n", "kept")
+    workspace.fails("no sink names", *erase)
+
+    workspace.sql(system, "drop table removed")
+    assert "an earlier run" not in workspace.run(*erase)
+
+
 def test_untrusted_files(workspace, tmp_path):
     """The code in a database file does not run, and reaches no other file."""
     workspace.write_all(

@@ -237,6 +237,20 @@ def test_the_output_of_a_removed_sink_is_reported_until_it_is_deleted(
     assert "an earlier run" not in workspace.run(*erase)
 
 
+def test_an_unreachable_output_of_a_removed_sink_is_named(workspace):
+    header, path = "id,email,note,tier\n", "s3://bucket/erasure/removed.csv"
+    sink = f'  @sink(type=csv, path="{path}", contract=Customer)\n'
+    workspace.write("in/customers.csv", f"{header}{ID},{EMAIL},,7\n")
+    workspace.write("features/shop.dsl", KEPT + sink)
+    workspace.run("run")
+
+    workspace.write("in/customers.csv", header)
+    workspace.write("features/shop.dsl", KEPT)
+    workspace.env["AWS_SECRET_ACCESS_KEY"] = "revoked"
+    output = workspace.run("privacy", "erase", f"Customer.email={EMAIL}", "--yes")
+    assert path in output and "cannot be checked" in " ".join(output.split())
+
+
 REPLAY = """Feature: Replay
 
 Scenario: Orders
