@@ -1,6 +1,6 @@
 //! `since=` delivers each row once, or fails before it writes.
 
-use super::support::{Fixture, counts};
+use super::support::{Fixture, counts, write_foreign_rows};
 use chrono::{TimeDelta, Utc};
 use runi_io::dataset::DatasetState;
 use runi_model::record::RunRecord;
@@ -551,6 +551,18 @@ Scenario: Patch
         .fails()
         .errors_contain(&message);
     assert_eq!(stored(&fixture, "v"), [1, 90]);
+}
+
+#[test]
+fn a_rewritten_file_does_not_undo_a_foreign_change_that_precedes_the_last_load() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    load(&fixture, "1,,1\n");
+    write_foreign_rows(&fixture, "out/dst", "Overwrite");
+    fixture.write("in/b.csv", "id,at,v\n2,,2\n");
+    fixture.run(1);
+
+    assert_fails(&fixture, "1,,11\n", "E0848");
+    assert_eq!(stored(&fixture, "v"), [1, 2]);
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! `@materialize` changes neither the rows of a sink, nor which rows are quarantined.
 
-use super::support::{Fixture, RunRequest};
+use super::support::{Fixture, RunRequest, write_foreign_rows};
 use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
-use serde_json::json;
 use std::collections::BTreeMap;
 
 const CONTRACTS: &str = "\
@@ -496,36 +495,6 @@ fn accepting_gaps_does_not_merge_the_table_of_an_earlier_tag() {
 
     report.fails().errors_contain(&["E0841", "`@materialize`"]);
     assert_eq!(result(&fixture), updated);
-}
-
-/// Commits a copy of the first data file of a Delta table, as another writer would with the `mode`
-/// `Append` or `Overwrite`.
-fn write_foreign_rows(fixture: &Fixture, table: &str, mode: &str) {
-    let entry = |version: usize| format!("{table}/_delta_log/{version:020}.json");
-    let first = fixture.json_lines(&entry(0));
-    let mut add = first.iter().find_map(|it| it.get("add")).unwrap().clone();
-    let path = add["path"].as_str().unwrap().to_owned();
-
-    let mut next = 1;
-    while fixture.exists(&entry(next)) {
-        next += 1;
-    }
-
-    let copy = format!("foreign-{next}.parquet");
-    let rows = fixture.bytes(&format!("{table}/{path}"));
-    fixture.write(&format!("{table}/{copy}"), rows);
-    add["path"] = copy.into();
-
-    let mut actions = vec![
-        json!({"commitInfo": {"operation": "WRITE", "operationParameters": {"mode": mode}}}),
-        json!({"add": add}),
-    ];
-    if mode == "Overwrite" {
-        actions.push(json!({"remove": {"path": path, "dataChange": true}}));
-    }
-
-    let lines: Vec<String> = actions.iter().map(ToString::to_string).collect();
-    fixture.write(&entry(next), lines.join("\n"));
 }
 
 #[test]

@@ -18,6 +18,7 @@ use runi_model::diagnostic::Diagnostic;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus, StageRecord};
 use runi_sql::DataFusionEngine;
+use serde_json::json;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
@@ -266,6 +267,36 @@ pub(crate) fn counts(record: &RunRecord, name: &str) -> [u64; 4] {
 }
 
 /// All texts of the diagnostics, one per line.
+/// Commits a copy of the first data file of a Delta table, as another writer would with the `mode`
+/// `Append` or `Overwrite`.
+pub(crate) fn write_foreign_rows(fixture: &Fixture, table: &str, mode: &str) {
+    let entry = |version: usize| format!("{table}/_delta_log/{version:020}.json");
+    let first = fixture.json_lines(&entry(0));
+    let mut add = first.iter().find_map(|it| it.get("add")).unwrap().clone();
+    let path = add["path"].as_str().unwrap().to_owned();
+
+    let mut next = 1;
+    while fixture.exists(&entry(next)) {
+        next += 1;
+    }
+
+    let copy = format!("foreign-{next}.parquet");
+    let rows = fixture.bytes(&format!("{table}/{path}"));
+    fixture.write(&format!("{table}/{copy}"), rows);
+    add["path"] = copy.into();
+
+    let mut actions = vec![
+        json!({"commitInfo": {"operation": "WRITE", "operationParameters": {"mode": mode}}}),
+        json!({"add": add}),
+    ];
+    if mode == "Overwrite" {
+        actions.push(json!({"remove": {"path": path, "dataChange": true}}));
+    }
+
+    let lines: Vec<String> = actions.iter().map(ToString::to_string).collect();
+    fixture.write(&entry(next), lines.join("\n"));
+}
+
 fn describe(diagnostics: &[Diagnostic]) -> String {
     let mut lines = Vec::new();
     for diagnostic in diagnostics {
