@@ -146,7 +146,7 @@ pub struct ReadBefore {
     next_arrival: OnceLock<u64>,
     /// See [`ReadBefore::later_files`].
     later_files: Mutex<BTreeMap<String, LaterFiles>>,
-    /// The [`FileStamp::identity`] of each listed file, by path.
+    /// The [`FileStamp::identity`] of each file that this run reads or confirms, by path.
     identities: Mutex<HashMap<Arc<str>, Fingerprint>>,
     /// The files that an earlier run has read under another name, by their new one.
     renamed: Mutex<ReadFiles>,
@@ -259,9 +259,15 @@ impl ReadBefore {
                 Content::New | Content::Rewritten => None,
                 Content::NewAfter(records) => Some(records),
                 Content::Old if is_redelivered => Some(u64::MAX),
-                Content::Old => continue,
+                Content::Old => {
+                    if lock(&self.confirmed).contains(&*file.name) {
+                        self.record_identity(spec, &file);
+                    }
+                    continue;
+                }
             };
 
+            self.record_identity(spec, &file);
             if let Some(records) = records {
                 let prefix = OldPrefix {
                     records,
@@ -277,6 +283,12 @@ impl ReadBefore {
             .or_default()
             .extend(old_records);
         Ok(selected)
+    }
+
+    fn record_identity(&self, spec: &SourceSpec<'_>, file: &DataFile) {
+        if let Some(identity) = identity(spec, file) {
+            lock(&self.identities).insert(Arc::clone(&file.name), identity);
+        }
     }
 
     /// By the view name of each source in [`Self::rereads_later_files`] that has a rewritten file.
@@ -404,11 +416,16 @@ impl ReadBefore {
     /// How many of the files that this run has `read` have a new name, and records that an earlier
     /// run has read under another one.
     pub fn count_copies(&self, read: &ReadFiles) -> usize {
-        let known: BTreeSet<&String> = self.files.values().map(|stamp| &stamp.digest).collect();
-        read.iter()
-            .filter(|(name, _)| !self.files.contains_key(*name))
-            .filter(|(_, stamp)| stamp.records > 0 && known.contains(&stamp.digest))
-            .count()
+        // There are usually far fewer new files than known ones.
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for (name, stamp) in read {
+            if stamp.records > 0 && !self.files.contains_key(name) {
+                *counts.entry(&stamp.digest).or_default() += 1;
+            }
+        }
+
+        let known = self.files.values();
+        known.filter_map(|it| counts.remove(&*it.digest)).sum()
     }
 
     /// The records that are not new in the files of this run, by path. Call it after the source was
@@ -453,19 +470,11 @@ impl ReadBefore {
         spec: &SourceSpec<'_>,
         files: &[DataFile],
     ) -> Result<BTreeSet<String>, StorageError> {
-        let mut identities = lock(&self.identities);
-        let mut unknown: BTreeMap<Fingerprint, &DataFile> = BTreeMap::new();
-        for file in files {
-            let Some(identity) = file.identity() else {
-                continue;
-            };
-            let identity = Fingerprint::of([&spec.location.path, &identity]);
-            identities.insert(Arc::clone(&file.name), identity);
-            if !self.files.contains_key(&*file.name) {
-                unknown.insert(identity, file);
-            }
-        }
-        drop(identities);
+        let unknown: BTreeMap<Fingerprint, &DataFile> = files
+            .iter()
+            .filter(|file| !self.files.contains_key(&*file.name))
+            .filter_map(|file| Some((identity(spec, file)?, file)))
+            .collect();
 
         // Renaming a directory renames all of its files, so each lookup has to be cheap.
         let names = LazyCell::new(|| HashSet::<&str>::from_iter(files.iter().map(|it| &*it.name)));
@@ -582,6 +591,11 @@ impl ReadBefore {
             }
         }
     }
+}
+
+/// The value for [`FileStamp::identity`].
+fn identity(spec: &SourceSpec<'_>, file: &DataFile) -> Option<Fingerprint> {
+    Some(Fingerprint::of([&spec.location.path, &file.identity()?]))
 }
 
 /// The order in which a source lists its files: objects by key, and local files by path component.
