@@ -34,7 +34,7 @@ pub(crate) struct RunContext {
     /// See [`RunOptions::rewrites`](super::RunOptions::rewrites).
     pub(crate) rewrites: bool,
     pub(crate) resolution: Resolution,
-    /// See [`RunOptions::input_versions`](super::RunOptions::input_versions).
+    /// The versions of the inputs before the run, which its datasets record.
     pub(crate) input_versions: Option<InputFingerprint>,
     /// The checkpoint to resume from. `None` unless a source has `since=`.
     pub(crate) start: Option<ResumePoint>,

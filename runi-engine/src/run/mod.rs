@@ -155,9 +155,6 @@ pub struct RunOptions {
     /// How to resolve differences between the scenario and the state of its datasets. A stream
     /// applies it to its first batch only.
     pub resolution: Resolution,
-    /// The versions of the inputs before the run, which its datasets record. With `None`, a
-    /// recorded run finds them itself; see [`input_versions`](crate::status::input_versions).
-    pub input_versions: Option<InputFingerprint>,
     /// Whether the run log gets the hash of every input, even if no decision depends on it. This
     /// can take another read of each file.
     pub hashes_inputs: bool,
@@ -222,7 +219,6 @@ impl RunOptions {
             accepts_missing_inputs: false,
             rewrites: false,
             resolution: Resolution::Strict,
-            input_versions: None,
             hashes_inputs: false,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
@@ -281,7 +277,17 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     if pipeline.stream.is_some() && options.recorded {
         return catch_up(pipeline, options, &mut |_| {});
     }
-    run_batch(pipeline, options, Ok(None))
+    run_batch(pipeline, options, Ok(None), None)
+}
+
+/// As [`run`], for a batch scenario whose `inputs` the caller has just observed. It saves listing
+/// the files of each source once more.
+pub(crate) fn run_observed(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    inputs: InputVersions,
+) -> RunOutcome {
+    run_batch(pipeline, options, Ok(None), Some(inputs))
 }
 
 /// Records a run that failed with `error` before it could start, and sends its alerts.
@@ -290,15 +296,16 @@ pub(crate) fn fail_run(
     options: &RunOptions,
     error: EngineError,
 ) -> RunOutcome {
-    run_batch(pipeline, options, Err(error))
+    run_batch(pipeline, options, Err(error), None)
 }
 
 /// Executes one batch. `stream` holds the rows released by a stream, or the error from reading
-/// them, which the run only records.
+/// them, which the run only records. Only the first attempt uses the `observed` inputs.
 fn run_batch(
     pipeline: &Pipeline,
     options: &RunOptions,
     stream: Result<Option<Arc<StreamBatch>>, EngineError>,
+    mut observed: Option<InputVersions>,
 ) -> RunOutcome {
     let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
@@ -316,18 +323,14 @@ fn run_batch(
         loop {
             // Recover before any source is read, because it may be an output of the killed run.
             recover(pipeline, options)?;
-            let options = &RunOptions {
-                input_versions: observe_inputs(pipeline, options, &mut record),
-                ..options.clone()
-            };
+            let versions = observe_inputs(pipeline, options, observed.take(), &mut record);
 
-            let result = RunStart::find(pipeline, options, stream.clone(), &retry, clock).and_then(
-                |start| {
-                    privacy = start.datasets.source_privacy(pipeline);
-                    let (details, record, journal) = (&mut details, &mut record, &mut journal);
-                    attempt(pipeline, options, start, clock, details, record, journal)
-                },
-            );
+            let start = RunStart::find(pipeline, options, versions, stream.clone(), &retry, clock);
+            let result = start.and_then(|start| {
+                privacy = start.datasets.source_privacy(pipeline);
+                let (details, record, journal) = (&mut details, &mut record, &mut journal);
+                attempt(pipeline, options, start, clock, details, record, journal)
+            });
             match &result {
                 Err(error) if stream.is_none() && retry.adjust(error, options) => {}
                 _ => return result,
@@ -409,14 +412,16 @@ fn suggests_full_refresh(record: &RunRecord) -> bool {
 fn observe_inputs(
     pipeline: &Pipeline,
     options: &RunOptions,
+    observed: Option<InputVersions>,
     record: &mut RunRecord,
 ) -> Option<InputFingerprint> {
     let is_batch = options.recorded && pipeline.stream.is_none() && options.replayed.is_empty();
-    if options.input_versions.is_some() || !is_batch {
-        return options.input_versions;
+    if !is_batch {
+        return None;
     }
 
-    let versions = InputVersions::before_run(pipeline, options);
+    let versions = observed.unwrap_or_else(|| InputVersions::observe(pipeline, options));
+    versions.wait_until_stable();
     record.input_versions = versions.by_name();
     versions.fingerprint()
 }
@@ -481,6 +486,7 @@ impl RetryPlan {
 
 /// What an attempt knows before it reads any source.
 struct RunStart {
+    input_versions: Option<InputFingerprint>,
     mask_keys: MaskKeys,
     datasets: Arc<Datasets>,
     checkpoint: Option<ResumePoint>,
@@ -492,6 +498,7 @@ impl RunStart {
     fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
+        input_versions: Option<InputFingerprint>,
         stream: Option<Arc<StreamBatch>>,
         retry: &RetryPlan,
         clock: RunClock,
@@ -526,6 +533,7 @@ impl RunStart {
         };
 
         Ok(Self {
+            input_versions,
             mask_keys,
             datasets,
             checkpoint,
@@ -586,7 +594,7 @@ fn attempt(
         is_forced: options.force,
         rewrites: options.rewrites,
         resolution: options.resolution,
-        input_versions: options.input_versions,
+        input_versions: start.input_versions,
         start: start.checkpoint,
         stream: start.stream,
         driver_sources: BTreeMap::new(),

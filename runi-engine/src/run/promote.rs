@@ -11,7 +11,7 @@ use super::{RunOptions, recover, row_times, unordered_rows};
 use crate::error::EngineError;
 use crate::labels::{StoredSources, check_sources};
 use crate::quarantine;
-use crate::status::input_versions;
+use crate::status::InputVersions;
 use chrono::{DateTime, Utc};
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{OutputRedirect, contract_of};
@@ -182,10 +182,11 @@ impl Promotion<'_> {
             evidence: Some(evidence),
             // Without versions, a later correction would not make a promoted interval stale. Other
             // outputs are recomputed once, because their inputs may have changed since the run.
-            input_versions: self
-                .pipeline
-                .interval
-                .and_then(|_| input_versions(&self.pipeline, options)),
+            input_versions: self.pipeline.interval.and_then(|_| {
+                let versions = InputVersions::observe(&self.pipeline, options);
+                versions.wait_until_stable();
+                versions.fingerprint()
+            }),
             ..BatchIdentity::default()
         };
         let pending = PendingRunRecord {

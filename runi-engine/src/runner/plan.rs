@@ -3,7 +3,7 @@
 use super::{BackfillNotice, RequestedScenario, RunnerRequest};
 use crate::error::EngineError;
 use crate::run::{RunOptions, with_timeout};
-use crate::status::{InputChange, RunHistory, ScenarioState, StaleReason, Status};
+use crate::status::{InputChange, InputVersions, RunHistory, ScenarioState, StaleReason, Status};
 use runi_io::dataset::{Fingerprint, Resolution};
 use runi_model::interval::{Interval, Period, gaps};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
@@ -51,6 +51,8 @@ pub struct ScenarioPlan {
     /// The stale intervals that only the user can decide to reload.
     pub held: BTreeMap<Interval, Status>,
     pub notices: Vec<BackfillNotice>,
+    /// The versions on which the status of the only run is based, if that run can record them.
+    pub(super) inputs: Option<InputVersions>,
 }
 
 impl ScenarioPlan {
@@ -132,7 +134,14 @@ impl Planner<'_> {
             Ok(state) => {
                 let pending = preview.unwrap_or_default();
                 let status = self.status(&state, None, pending, self.request.now);
-                self.plan_all(scenario, Some(&status))
+
+                // With a checkpoint, outdated versions only cause one more run. Without one, they
+                // also identify the batch, so the run observes them as late as it can.
+                let is_reusable = pipeline.has_checkpoints();
+                ScenarioPlan {
+                    inputs: state.observed_inputs().filter(|_| is_reusable),
+                    ..self.plan_all(scenario, Some(&status))
+                }
             }
             Err(error) => self.plan_without_state(scenario, error),
         }
@@ -161,8 +170,8 @@ impl Planner<'_> {
         let (intervals, waiting) = self.ready_intervals(scenario, scenario.complete_until);
         ScenarioPlan {
             runs: intervals.into_iter().map(Some).map(run).collect(),
-            held: BTreeMap::new(),
             notices: Vec::from_iter(waiting),
+            ..ScenarioPlan::default()
         }
     }
 
@@ -340,6 +349,7 @@ impl Planner<'_> {
             runs,
             held,
             notices,
+            inputs: None,
         };
         if self.options.resolution == Resolution::Adopt {
             plan.notices.retain(|notice| match notice {

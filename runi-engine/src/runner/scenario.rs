@@ -5,7 +5,10 @@ use super::scheduler::JobPool;
 use super::speculative::SpeculativeRun;
 use super::{BackfillNotice, FreshScenario, RequestedScenario};
 use crate::error::EngineError;
-use crate::run::{BatchEvent, InputProgress, RunOptions, RunOutcome, catch_up, fail_run, run};
+use crate::run::{
+    BatchEvent, InputProgress, RunOptions, RunOutcome, catch_up, fail_run, run, run_observed,
+};
+use crate::status::InputVersions;
 use runi_http::RetryPolicy;
 use runi_io::commit::OutputLocks;
 use runi_io::dataset::Resolution;
@@ -59,6 +62,16 @@ pub(super) struct Shared<'a> {
     pub(super) jobs: JobPool,
     /// The failed run after which no other may start.
     pub(super) stopped_after: OnceLock<String>,
+}
+
+/// What has happened before the first attempt of a run.
+enum HeadStart<'scope> {
+    /// Planning has observed the inputs.
+    Observed(InputVersions),
+    /// The attempt has started ahead of its turn.
+    Speculative(SpeculativeRun<'scope>),
+    /// The attempt has timed out during planning, or while it waited for a lock.
+    Failed(EngineError),
 }
 
 /// A scenario that is ready, and for which the scheduler holds one job.
@@ -122,17 +135,19 @@ impl ScenarioRun<'_> {
         }
 
         if !due.is_empty() {
-            failures.extend(self.run_in_order(&due, timeout, report));
+            let observed = plan.inputs.map(HeadStart::Observed);
+            let head_start = timeout.map(HeadStart::Failed).or(observed);
+            failures.extend(self.run_in_order(&due, head_start, report));
         }
         failures
     }
 
-    /// While one interval runs, free jobs compute the rows of the next ones. The first attempt
-    /// fails with the `planning_error`, if there is one.
+    /// While one interval runs, free jobs compute the rows of the next ones. `head_start` applies
+    /// to the first run.
     fn run_in_order(
         &self,
         due: &[PlannedRun],
-        mut planning_error: Option<EngineError>,
+        mut head_start: Option<HeadStart<'static>>,
         report: &mut dyn FnMut(Report),
     ) -> Vec<Failure> {
         let mut failures = Vec::new();
@@ -164,7 +179,8 @@ impl ScenarioRun<'_> {
 
                 report(Report::Due(planned.clone()));
                 let (pipeline, options) = self.bind(planned, &base);
-                let status = with_retries(&pipeline, own, planning_error.take(), &options, report);
+                let own = own.map(HeadStart::Speculative).or(head_start.take());
+                let status = with_retries(&pipeline, own, &options, report);
 
                 let resolution = std::mem::take(&mut base.resolution);
                 // A failed reload keeps the earlier rows, on which the other runs can build. But if
@@ -287,12 +303,10 @@ impl ScenarioRun<'_> {
     }
 }
 
-/// Runs a pipeline, retrying transient failures. `speculative` is the first attempt, if it has
-/// already started, and `planning_error` its result, if it has already failed.
+/// Runs a pipeline, retrying transient failures.
 fn with_retries(
     pipeline: &Pipeline,
-    mut speculative: Option<SpeculativeRun<'_>>,
-    mut planning_error: Option<EngineError>,
+    mut head_start: Option<HeadStart<'_>>,
     options: &RunOptions,
     report: &mut dyn FnMut(Report),
 ) -> RunStatus {
@@ -306,12 +320,10 @@ fn with_retries(
         let lock_timeout = pipeline.timeout.filter(|after| {
             waiting_since.is_some_and(|since| since.elapsed() >= Duration::from_millis(after.ms))
         });
-        let error = lock_timeout.map(|after| EngineError::TimedOut { after });
+        let timed_out =
+            lock_timeout.map(|after| HeadStart::Failed(EngineError::TimedOut { after }));
 
-        let outcome = match planning_error.take().or(error) {
-            Some(error) => failed_attempt(pipeline, error, options, report),
-            None => attempt(pipeline, speculative.take(), options, report),
-        };
+        let outcome = attempt(pipeline, head_start.take().or(timed_out), options, report);
         let status = outcome.record.status;
         let is_locked = matches!(
             outcome.error,
@@ -345,31 +357,15 @@ fn with_retries(
     }
 }
 
-/// Reports and records an attempt that has already failed.
-fn failed_attempt(
-    pipeline: &Pipeline,
-    error: EngineError,
-    options: &RunOptions,
-    report: &mut dyn FnMut(Report),
-) -> RunOutcome {
-    let progress = Arc::new(InputProgress::for_new_run());
-    report(Report::Started(Arc::clone(&progress)));
-
-    let options = RunOptions {
-        progress,
-        ..options.clone()
-    };
-    fail_run(pipeline, &options, error)
-}
-
 /// Returns the outcome, which for a stream is that of its last batch.
 fn attempt(
     pipeline: &Pipeline,
-    speculative: Option<SpeculativeRun<'_>>,
+    head_start: Option<HeadStart<'_>>,
     options: &RunOptions,
     report: &mut dyn FnMut(Report),
 ) -> RunOutcome {
-    if pipeline.stream.is_some() && options.recorded {
+    let has_failed = matches!(head_start, Some(HeadStart::Failed(_)));
+    if pipeline.stream.is_some() && options.recorded && !has_failed {
         return catch_up(pipeline, options, &mut |event| {
             report(match event {
                 BatchEvent::Started(progress) => Report::Started(progress),
@@ -381,20 +377,25 @@ fn attempt(
         });
     }
 
-    let progress = match &speculative {
-        Some(speculative) => Arc::clone(&speculative.progress),
-        None => Arc::new(InputProgress::for_new_run()),
+    let progress = match &head_start {
+        Some(HeadStart::Speculative(speculative)) => Arc::clone(&speculative.progress),
+        _ => Arc::new(InputProgress::for_new_run()),
     };
     report(Report::Started(Arc::clone(&progress)));
 
-    let finished = speculative.and_then(|speculative| speculative.finish(&options.interrupt));
-    finished.unwrap_or_else(|| {
-        let options = RunOptions {
-            progress,
-            ..options.clone()
-        };
-        run(pipeline, &options)
-    })
+    let options = &RunOptions {
+        progress,
+        ..options.clone()
+    };
+    match head_start {
+        Some(HeadStart::Observed(inputs)) => run_observed(pipeline, options, inputs),
+        Some(HeadStart::Speculative(speculative)) => {
+            let finished = speculative.finish(&options.interrupt);
+            finished.unwrap_or_else(|| run(pipeline, options))
+        }
+        Some(HeadStart::Failed(error)) => fail_run(pipeline, options, error),
+        None => run(pipeline, options),
+    }
 }
 
 /// Whether the run has only failed because other writers have overtaken its merges into Delta tables,

@@ -47,13 +47,6 @@ fn has_other_edits(load: &LoadRecord, current: IntervalVersion) -> bool {
         .is_some_and(|stored| stored.edits != current.edits as u32)
 }
 
-/// The value for [`RunOptions::input_versions`]. Call it just before the run reads its sources.
-/// `None` if the outputs can never be fresh.
-#[must_use]
-pub fn input_versions(pipeline: &Pipeline, options: &RunOptions) -> Option<InputFingerprint> {
-    InputVersions::before_run(pipeline, options).fingerprint()
-}
-
 /// The source paths of these `intervals` that are empty if they have no files, rather than missing,
 /// because they name partitions of a dataset that has loaded the interval.
 pub(crate) fn loaded_partitions(
@@ -113,19 +106,18 @@ pub(crate) struct InputVersions {
 
 impl InputVersions {
     /// Observes the inputs of `pipeline`, which is bound to its interval if it has one.
-    ///
-    /// If a file was written a moment ago, this waits until another write would get a later
-    /// timestamp. A write during the wait is either read or changes the version, or both.
-    pub(crate) fn before_run(pipeline: &Pipeline, options: &RunOptions) -> Self {
-        let interval = pipeline.bound_interval();
-        let versions = ScenarioInputs::observe(pipeline, options).versions(interval);
-
-        let racy_for = versions.all().map(|input| input.observed.racy_for).max();
-        std::thread::sleep(racy_for.unwrap_or_default());
-        versions
+    pub(crate) fn observe(pipeline: &Pipeline, options: &RunOptions) -> Self {
+        ScenarioInputs::observe(pipeline, options).versions(pipeline.bound_interval())
     }
 
-    /// The value for [`LoadRecord::input_versions`].
+    /// If a file was written a moment ago, waits until another write would get a later timestamp.
+    /// A write during the wait is then either read or changes the version, or both.
+    pub(crate) fn wait_until_stable(&self) {
+        let racy_for = self.all().map(|input| input.observed.racy_for).max();
+        std::thread::sleep(racy_for.unwrap_or_default());
+    }
+
+    /// The value for [`LoadRecord::input_versions`]. `None` if the outputs can never be fresh.
     pub(crate) fn fingerprint(&self) -> Option<InputFingerprint> {
         if self.has_interval {
             // The versions of some inputs still tell whether these have changed.

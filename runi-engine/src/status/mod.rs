@@ -18,7 +18,6 @@ mod volatility;
 
 pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
-pub use inputs::input_versions;
 pub(crate) use inputs::{InputChange, InputVersions, loaded_partitions};
 pub(crate) use versions::{find_dataset_in, is_missing, is_unreadable};
 pub(crate) use volatility::{contract_sql, has_volatile_rows, row_sql};
@@ -490,6 +489,12 @@ impl<'a> ScenarioState<'a> {
         let sinks = self.pipeline.upstream_sinks.iter();
         let current: BTreeSet<&str> = sinks.map(|(_, sink)| sink.scenario.as_str()).collect();
         self.inputs().missing_upstream_intervals(reading, &current)
+    }
+
+    /// The versions that [`Self::status`] has compared for a scenario without intervals. `None` if
+    /// it has not needed them.
+    pub(crate) fn observed_inputs(&self) -> Option<InputVersions> {
+        Some(self.inputs.get()?.versions(None))
     }
 
     fn inputs(&self) -> &ScenarioInputs<'a> {

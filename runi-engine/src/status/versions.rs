@@ -9,6 +9,7 @@
 
 use crate::labels::{is_denial, needs_state_access};
 use crate::run::RunOptions;
+use rayon::prelude::*;
 use runi_io::StorageError;
 use runi_io::connector::{Connectors, StateTarget};
 use runi_io::dataset::{Fingerprint, RowIntegrity, StoredDataset};
@@ -264,7 +265,7 @@ fn observe_files(location: &DataLocation, files: &[DataFile]) -> Observation {
         let modified = modified.map_or(0, |time| time.timestamp_millis());
         Some(format!("{}\0{}\0{modified}", file.name, file.version()?))
     };
-    let Some(versions) = files.iter().map(describe).collect::<Option<Vec<_>>>() else {
+    let Some(versions) = files.par_iter().map(describe).collect::<Option<Vec<_>>>() else {
         return Version::Unversioned.into();
     };
 

@@ -178,11 +178,11 @@ impl<'p> StreamRunner<'p> {
             Ok(prepared) => prepared,
             Err(error) => {
                 self.open = None;
-                return Some(run_batch(self.pipeline, &options, Err(error)));
+                return Some(run_batch(self.pipeline, &options, Err(error), None));
             }
         };
 
-        let mut outcome = run_batch(&pipeline, &options, Ok(Some(Arc::clone(&batch))));
+        let mut outcome = run_batch(&pipeline, &options, Ok(Some(Arc::clone(&batch))), None);
         if batch.is_provisional {
             outcome.quarantined.clear();
         }
