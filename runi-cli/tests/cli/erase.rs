@@ -779,22 +779,64 @@ fn the_database_table_of_a_removed_sink_is_reported_until_it_is_deleted() {
     erase().exits(0);
 }
 
+/// Replaces all scenarios by one that only reads `source`, and erases the owner of `email`.
+fn erase_with_source(space: &Space, source: &str, email: &str) -> CommandResult {
+    let scenario = format!("Scenario: Shared\n  @source({source}, contract=Readable) as shared");
+    let feature = format!("Feature: Shop\n\n{scenario}\n");
+    space.write("features/shop.dsl", feature);
+
+    let subject = format!("Readable.email={email}");
+    space.runi(&["privacy", "erase", &subject, "--yes"])
+}
+
 #[test]
 fn the_table_of_a_removed_sink_is_searched_if_a_source_reads_it() {
-    let table = "type=sqlite, path=\"shop.db\", table=customers, contract=Readable";
-    let space = table_of(&format!("@sink({table}, mode=append)"));
-    let scenario = format!("Scenario: Shared\n  @source({table}) as shared");
-    space.write(
-        "features/shop.dsl",
-        format!("Feature: Shop\n\n{scenario}\n"),
-    );
-    let erase = |email: &str| {
-        let subject = format!("Readable.email={email}");
-        space.runi(&["privacy", "erase", &subject, "--yes"])
-    };
+    let table = "type=sqlite, path=\"shop.db\", table=customers";
+    let space = table_of(&format!("@sink({table}, contract=Readable, mode=append)"));
 
-    erase("eve@example.com").exits(0);
-    erase("ann@example.com").exits(1).stdout_has(&["shop.db"]);
+    erase_with_source(&space, table, "eve@example.com").exits(0);
+    erase_with_source(&space, table, "ann@example.com")
+        .exits(1)
+        .stdout_has(&["shop.db"]);
+}
+
+#[test]
+fn a_source_does_not_hide_the_old_versions_of_a_former_output() {
+    let table = "type=delta, path=\"out/customers\"";
+    let space = table_of(&format!("@sink({table}, contract=Readable, mode=append)"));
+    space.runi(&["run", "--full-refresh", "--yes"]).exits(0);
+
+    erase_with_source(&space, table, "bob@example.com").exits(0);
+    erase_with_source(&space, table, "ann@example.com")
+        .exits(1)
+        .stdout_has(&["earlier versions of the table"]);
+}
+
+#[test]
+fn a_source_does_not_hide_the_parts_of_a_former_output_that_it_does_not_read() {
+    let sink = "@sink(type=delta, path=\"out/customers\", contract=Readable, mode=append)";
+    let space = table_of(sink);
+    space.write("out/customers/other.csv", "id,email\n");
+    let other_files = "type=csv, path=\"out/customers/*.csv\"";
+    erase_with_source(&space, other_files, "ann@example.com")
+        .exits(1)
+        .stdout_has(&["no sink names now", "`out/customers`"]);
+
+    let space = table_of(sink);
+    space.replace(
+        "features/shop.dsl",
+        sink,
+        "@sink(type=csv, path=\"out/list.csv\", contract=Readable)",
+    );
+    space.runi(&["run"]).exits(0);
+    std::fs::remove_dir_all(space.path("out/customers")).unwrap();
+    let lists = "type=csv, path=\"out/*.csv\"";
+    erase_with_source(&space, lists, "ann@example.com").exits(0);
+
+    space.replace("out/list.csv", "email", "mail");
+    erase_with_source(&space, lists, "eve@example.com")
+        .exits(1)
+        .stdout_has(&["is not in the contract"]);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Reports the outputs that earlier runs have written, but that no sink writes any more.
 //!
-//! Without its sink, the lineage of an output is unknown, so it cannot be searched. But the run log
-//! still has its path, and the contracts of the run that wrote it.
+//! Without its sink, the lineage of an output is unknown, so it cannot be searched unless a
+//! source reads it. But the run log still has its path, and the contracts of the run that wrote it.
 
+use super::report::ErasureTargetKind;
 use super::targets::ErasureTarget;
 use crate::run::RunOptions;
 use runi_io::StorageError;
@@ -12,6 +13,7 @@ use runi_model::diagnostics::quoted_list;
 use runi_model::glob::parents;
 use runi_model::ir::{DataLocation, DatabaseSystem, Pipeline, StorageFormat, is_bucket};
 use runi_model::location_pattern::LocationPattern;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -27,20 +29,65 @@ pub(super) struct Leftovers {
     pub(super) not_searched: Vec<String>,
 }
 
-/// `pipelines` are all those of the environment.
+/// A source that the erasure searches.
+struct SearchedSource<'t, 'a> {
+    target: &'t mut ErasureTarget<'a>,
+    pattern: LocationPattern,
+    /// The [keys](LocationPattern::key) of its files, which are listed on first use.
+    files: OnceCell<BTreeSet<String>>,
+}
+
+impl<'t, 'a> SearchedSource<'t, 'a> {
+    fn new(target: &'t mut ErasureTarget<'a>) -> Self {
+        Self {
+            pattern: LocationPattern::new(&target.location.qualified_path()),
+            files: OnceCell::new(),
+            target,
+        }
+    }
+
+    /// Whether it reads the whole table, directory or file at a logged path.
+    fn reads(&self, output: &LocationPattern, options: &RunOptions) -> bool {
+        let location = &self.target.location;
+        let is_same = self.pattern.may_equal(output);
+        if location.format.is_table() || location.format.is_log() {
+            return is_same;
+        }
+        if !self.pattern.overlaps(output) {
+            return false;
+        }
+
+        // If they cannot be listed, the output is reported as if there were no source.
+        let files = self.files.get_or_init(|| {
+            let names = options.connectors.file_names(location, &options.root);
+            let names = names.unwrap_or_default().into_iter();
+            names.map(|it| LocationPattern::new(&it).key()).collect()
+        });
+        is_same && !files.is_empty() || files.contains(&output.key())
+    }
+}
+
+/// `pipelines` are all those of the environment. Also sets [`ErasureTarget::is_former_output`].
 pub(super) fn leftover_outputs(
     environment: &str,
     pipelines: &[&Pipeline],
-    targets: &[ErasureTarget<'_>],
+    targets: &mut [ErasureTarget<'_>],
     options: &RunOptions,
 ) -> Leftovers {
-    let searched = || targets.iter().filter(|it| it.columns().next().is_some());
-    let contracts: BTreeSet<&str> = searched().filter_map(contract_name).collect();
+    let is_searched = |target: &ErasureTarget<'_>| target.columns().next().is_some();
+    let searched = targets.iter().filter(|target| is_searched(target));
+    let contracts: BTreeSet<&str> = searched.filter_map(contract_name).collect();
+    let (sources, outputs): (Vec<_>, Vec<_>) = targets
+        .iter_mut()
+        .filter(|target| is_searched(target))
+        .partition(|target| target.report.kind == ErasureTargetKind::Source);
+    let mut sources: Vec<_> = sources.into_iter().map(SearchedSource::new).collect();
 
     // Only paths count, because sinks can be renamed, and their default names are positional.
     let mut covered = vec![LocationPattern::new(".runi")];
-    covered
-        .extend(searched().map(|target| LocationPattern::new(&target.location.qualified_path())));
+    for output in outputs {
+        covered.push(LocationPattern::new(&output.location.qualified_path()));
+    }
     for sink in pipelines.iter().flat_map(|pipeline| &pipeline.sinks) {
         let location = options.connectors.written(&sink.dataset_location());
         covered.push(LocationPattern::new(&location.qualified_path()));
@@ -67,6 +114,10 @@ pub(super) fn leftover_outputs(
         for path in paths {
             let pattern = LocationPattern::new(&path);
             if covered.iter().any(|it| it.overlaps(&pattern)) {
+                continue;
+            }
+            if let Some(source) = sources.iter_mut().find(|it| it.reads(&pattern, options)) {
+                source.target.is_former_output = true;
                 continue;
             }
             if pattern.is_local() {

@@ -144,6 +144,14 @@ pub fn erase(
     };
 
     let mut targets = targets(&roles, &options.project);
+    let environment = pipelines
+        .first()
+        .map(|pipeline| pipeline.environment.clone())
+        .unwrap_or_default();
+    let all_pipelines = Vec::from_iter(pipelines.iter().chain(&request.other_readers));
+    let leftovers = leftover_outputs(&environment, &all_pipelines, &mut targets, options);
+    not_reached.extend(leftovers.not_reached);
+
     let searches = erasure.search(&targets)?;
     if !request.is_one_person {
         erasure.check_one_person(&targets, &searches)?;
@@ -154,13 +162,6 @@ pub fn erase(
         .clone()
         .unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
     let subject = format!("{}.{}", contract.name, field.name);
-    let environment = pipelines
-        .first()
-        .map(|pipeline| pipeline.environment.clone())
-        .unwrap_or_default();
-    let all_pipelines = Vec::from_iter(pipelines.iter().chain(&request.other_readers));
-    let leftovers = leftover_outputs(&environment, &all_pipelines, &targets, options);
-    not_reached.extend(leftovers.not_reached);
 
     if !request.is_preview {
         let start = ErasureStart {
@@ -504,6 +505,10 @@ impl Erasure<'_> {
             };
             problems.push(problem.to_owned());
         }
+        if target.is_former_output && found.old_rows > 0 {
+            let problem = "earlier versions of the table have the person's rows; vacuum it";
+            problems.push(problem.to_owned());
+        }
         if target.report.kind != ErasureTargetKind::Source && found.shared_rows > 0 {
             let is_circular = |name: &&String| {
                 **name == self.request.contract || self.request.with.contains(*name)
@@ -552,7 +557,7 @@ impl Erasure<'_> {
                     .to_owned(),
             );
         }
-        if target.report.kind != ErasureTargetKind::Source {
+        if target.report.kind != ErasureTargetKind::Source || target.is_former_output {
             let why = "which Runi cannot trace to a source; undo the change of its scenario and \
                  erase again, or check these rows yourself";
             problems.extend(

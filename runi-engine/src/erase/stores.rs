@@ -107,6 +107,13 @@ impl<'a> ErasureStore<'a> {
         &self,
         matcher: &mut SubjectMatcher,
     ) -> Result<ErasureMatches, EngineError> {
+        let is_former_output = self.target.is_former_output;
+        if (is_former_output || self.target.contract.is_none())
+            && let Some(eraser) = self.eraser()?
+        {
+            return Ok(eraser.search(&self.spec(&|| Ok(())), matcher)?);
+        }
+
         let contract = match self.target.contract {
             Some(contract) => {
                 let mut contract = contract.clone();
@@ -116,28 +123,25 @@ impl<'a> ErasureStore<'a> {
                     .for_each(|field| field.rules.required = None);
                 contract
             }
-            None => match self.eraser()? {
-                Some(eraser) => return Ok(eraser.search(&self.spec(&|| Ok(())), matcher)?),
-                None => self.searched_contract(matcher)?,
-            },
+            None => self.searched_contract(matcher)?,
         };
 
+        // The subject may be in a column that Runi has written, but that this contract lacks.
+        let mut drift = WARN_ABOUT_DRIFT;
+        if is_former_output {
+            drift.extra = OnFail::Fail;
+        }
+
         let mut found = ErasureMatches::default();
-        self.read(
-            &Contract {
-                drift: WARN_ABOUT_DRIFT,
-                ..contract
-            },
-            &mut |decoded| {
-                found.count(matcher.match_rows(&decoded.rows.batch)?);
-                found.rows += decoded
-                    .malformed
-                    .iter()
-                    .filter(|record| matcher.has_address(&record.raw))
-                    .count() as u64;
-                Ok(())
-            },
-        )?;
+        self.read(&Contract { drift, ..contract }, &mut |decoded| {
+            found.count(matcher.match_rows(&decoded.rows.batch)?);
+            found.rows += decoded
+                .malformed
+                .iter()
+                .filter(|record| matcher.has_address(&record.raw))
+                .count() as u64;
+            Ok(())
+        })?;
         Ok(found)
     }
 

@@ -48,6 +48,9 @@ pub(super) struct ErasureTarget<'a> {
     pub(super) sink: Option<&'a SinkNode>,
     /// The contract of a source. `None` for other targets.
     pub(super) contract: Option<&'a Contract>,
+    /// Whether this is a source that reads the output of a removed sink. It is then searched like
+    /// an output, including its old versions and the columns that its contract lacks.
+    pub(super) is_former_output: bool,
     pub(super) layouts: SearchLayouts,
     pub(super) report: ErasureTargetReport,
 }
@@ -63,7 +66,9 @@ impl ErasureTarget<'_> {
             || is_glob(&self.location.path)
             || self.sink.is_some_and(|sink| sink.mode.is_incremental());
 
-        self.report.kind == ErasureTargetKind::Output && keeps_rows && !self.location.only_appends()
+        let is_output = self.report.kind == ErasureTargetKind::Output || self.is_former_output;
+
+        is_output && keeps_rows && !self.location.only_appends()
     }
 
     /// The identifiers that locate the subject's own rows.
@@ -156,6 +161,7 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
                 location: dataset.location.clone(),
                 sink: dataset.sink,
                 contract,
+                is_former_output: false,
                 layouts,
                 report,
             });
@@ -368,6 +374,7 @@ fn add_quarantines<'a>(
                     location,
                     sink,
                     contract: None,
+                    is_former_output: false,
                     layouts: layouts.clone(),
                     report,
                 });

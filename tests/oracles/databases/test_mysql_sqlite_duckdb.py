@@ -673,6 +673,13 @@ def test_erasure_reports_the_table_of_a_removed_sink(workspace, system):
     declare("id\nBob\n", "kept")
     workspace.fails("no sink names", *erase)
 
+    # A source searches the table.
+    load = workspace.read("features/all.dsl")
+    read = scenario("Read", f"{system.upper()}, table=removed, contract=Person", "")
+    workspace.write("features/all.dsl", load + read)
+    workspace.fails("Runi does not change sources", *erase)
+    workspace.write("features/all.dsl", load)
+
     workspace.sql(system, "drop table removed")
     assert "an earlier run" not in workspace.run(*erase)
 
