@@ -26,6 +26,8 @@ struct LocalFile {
     path: PathBuf,
     version: FileVersion,
     changed_at: Option<SystemTime>,
+    /// `None` if the file system does not record it.
+    created: Option<SystemTime>,
     /// Shared by all readers, because a wide Parquet file has one for each column.
     handle: Mutex<Weak<File>>,
 }
@@ -122,9 +124,11 @@ impl Blob for LocalFile {
     fn identity(&self) -> Option<String> {
         // An inode alone is reused after its file was deleted.
         let (inode, _) = self.version.last_change()?;
-        let modified = self.version.modified?;
-        let modified = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        Some(format!("{inode} {}", modified.as_nanos()))
+        // Some network file systems report the epoch instead of no birth time.
+        let created = self.created.filter(|time| *time > SystemTime::UNIX_EPOCH);
+        let time = created.or(self.version.modified)?;
+        let time = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        Some(format!("{inode} {}", time.as_nanos()))
     }
 
     fn racy_for(&self) -> Duration {
@@ -223,6 +227,7 @@ impl DataFile {
                 path,
                 version: FileVersion::new(file),
                 changed_at: changed_at(file, link),
+                created: file.created().ok(),
             }),
         )
     }

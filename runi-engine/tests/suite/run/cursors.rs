@@ -415,6 +415,22 @@ fn a_renamed_file_is_not_read_again() {
 }
 
 #[test]
+fn a_file_that_is_touched_and_renamed_is_not_read_again() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n");
+    let file = std::fs::File::open(fixture.path("in/a.csv")).unwrap();
+    if file.metadata().unwrap().created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    file.set_modified(std::time::SystemTime::now()).unwrap();
+    fixture.run(1);
+    std::fs::rename(fixture.path("in/a.csv"), fixture.path("in/z.csv")).unwrap();
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1]);
+}
+
+#[test]
 fn a_new_file_with_known_content_is_appended_with_a_notice() {
     let fixture = fixture("", "since=last", "append");
     load(&fixture, "1,,1\n");
