@@ -322,7 +322,9 @@ fn run_batch(
         let mut retry = RetryPlan::default();
         loop {
             // Recover before any source is read, because it may be an output of the killed run.
-            recover(pipeline, options)?;
+            if recover(pipeline, options)? {
+                observed = None;
+            }
             let versions = observe_inputs(pipeline, options, observed.take(), &mut record);
 
             let start = RunStart::find(pipeline, options, versions, stream.clone(), &retry, clock);
@@ -802,19 +804,22 @@ fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError>
 
 /// Completes the commits of killed runs. Fails if the pipeline uses an output that is still
 /// missing.
-fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
+///
+/// Returns whether it has completed a commit.
+fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<bool, EngineError> {
     // Tests must not change the workspace.
     if !options.recorded {
-        return Ok(());
+        return Ok(false);
     }
-    let unfinished = runi_io::commit::recover(&options.root, &options.connectors)?.unfinished;
-    let found = unfinished
-        .into_iter()
-        .find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
-    match found {
-        Some(unfinished) => Err(EngineError::Storage(StorageError::Unfinished(unfinished))),
-        None => rewrites::recover(&pipeline.environment, options),
+
+    let commits = runi_io::commit::recover(&options.root, &options.connectors)?;
+    let mut unfinished = commits.unfinished.into_iter();
+    if let Some(commit) = unfinished.find(|it| concerns(it, pipeline, &options.connectors)) {
+        return Err(EngineError::Storage(StorageError::Unfinished(commit)));
     }
+
+    rewrites::recover(&pipeline.environment, options)?;
+    Ok(!commits.completed.is_empty())
 }
 
 /// Whether a pipeline reads or writes an output of an unfinished commit.

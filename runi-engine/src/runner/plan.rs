@@ -135,8 +135,8 @@ impl Planner<'_> {
                 let pending = preview.unwrap_or_default();
                 let status = self.status(&state, None, pending, self.request.now);
 
-                // With a checkpoint, outdated versions only cause one more run. Without one, they
-                // also identify the batch, so the run observes them as late as it can.
+                // Without a checkpoint, the versions also identify the batch, so the run observes
+                // them as late as it can.
                 let is_reusable = pipeline.has_checkpoints();
                 ScenarioPlan {
                     inputs: state.observed_inputs().filter(|_| is_reusable),

@@ -72,6 +72,32 @@ def test_small_loads_make_few_requests(runi, s3, tmp_path):
     assert 0 < len(requests) <= 1.5 * DELTALAKE_REQUESTS, "\n".join(requests)
 
 
+@pytest.mark.fast
+def test_an_incremental_run_lists_its_source_once_to_plan_and_once_to_read(
+    runi, s3, tmp_path
+):
+    endpoint = urllib.parse.urlparse(s3.endpoint)
+    proxy = Proxy(Request, (endpoint.hostname, endpoint.port))
+    settings = s3.settings | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}"}
+    feature = NEW_FILES.replace("in/*.csv", "s3://bucket/landing/*.csv")
+    workspace = Workspace(runi, tmp_path, files(feature), settings)
+
+    def count_listings():
+        paths = []
+        with proxy.following(lambda request: paths.append(request.path)):
+            workspace.run("run")
+        return sum("prefix=landing" in path for path in paths)
+
+    s3.put("landing/0.csv", b"id\n0\n")
+    workspace.run("run")
+    s3.put("landing/1.csv", b"id\n1\n")
+    assert count_listings() == 2
+    assert ids("s3://bucket/small", s3.reader) == [0, 1]
+
+    # The run has recorded the versions from planning, so the scenario is fresh.
+    assert count_listings() == 1
+
+
 @pytest.mark.parametrize("labels", ["", "@pii(email) @access(support)"])
 def test_a_data_file_is_read_only_if_its_table_has_no_labels(
     runi, s3, tmp_path, labels
