@@ -779,6 +779,45 @@ fn a_computed_or_replaced_key_that_collides_fails_the_run() {
 }
 
 #[test]
+fn a_row_level_step_that_changes_the_key_fails_the_run() {
+    let computed = "the expression for `id`";
+    for (source, steps, sink, cause) in [
+        (
+            EVENTS,
+            ["@do id = 0", OPEN].as_slice(),
+            "contract=Total",
+            computed,
+        ),
+        (
+            EVENTS,
+            &["@do drop id\n    @do rename amount to id"],
+            "key=id",
+            computed,
+        ),
+        (ORDERS, &[OPEN], "key=state", "the `@key` of the source"),
+    ] {
+        let source = source.replace(", since=last", "");
+        let fixture = workspace(&[&source], steps, sink);
+        arrive(&fixture, 1, &[open(1)]);
+        fixture.run_all().fails().errors_contain(&["E0852", cause]);
+    }
+
+    let source = EVENTS.replace(", since=last", "");
+    let fixture = workspace(
+        &[&source, "@step(name=Reset)"],
+        &["@then id is not null"],
+        "key=id",
+    );
+    fixture.write(
+        "features/reset.dsl",
+        "Feature: Reset\n\nStep: Reset needs id int64 gives id int64\n  @do id = 0\n",
+    );
+    arrive(&fixture, 1, &[open(1)]);
+    let report = fixture.run_all().fails();
+    report.errors_contain(&["E0852", computed]);
+}
+
+#[test]
 fn a_key_that_an_update_can_change_is_rejected() {
     let pairs = "@do select id, state from src";
     for sink in [

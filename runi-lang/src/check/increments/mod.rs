@@ -17,7 +17,8 @@ mod retractions;
 mod sinks;
 mod views;
 
-use super::api::StepEntry;
+use super::api::{StepEntry, StepShape};
+use super::column::find;
 use super::flow::RowEffects;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
@@ -27,7 +28,7 @@ use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::sinks::inclusive_end;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{Lookahead, NodeKind, RowRoute, SinkNode};
+use runi_model::ir::{Lookahead, NodeKind, RowAction, RowRoute, SinkNode};
 use runi_model::sql::{SqlBindings, StreamColumnRole};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,12 +132,18 @@ pub(super) fn check(
     inputs: &[Option<usize>],
 ) {
     let batching = Batching::of(checker);
-    let needs_analysis = |sink: &SinkNode| {
-        let has_key = contract_of(sink).is_some_and(|contract| contract.primary_key().is_some());
-        !sink.mode.key().is_empty() || checker.builds_pipeline && has_key
+    let needs_analysis = |(sink, input): (&CheckedSink, &Option<usize>)| {
+        let Some(node) = &sink.node else {
+            return false;
+        };
+
+        // Only a run needs to know the cause of duplicates.
+        let key = contract_of(node).and_then(Contract::primary_key);
+        let key = key.filter(|_| checker.builds_pipeline);
+        !node.mode.key().is_empty()
+            || key.is_some_and(|key| !is_source_key(checker, *input, &key.columns))
     };
-    let mut nodes = sinks.iter().filter_map(|sink| sink.node.as_ref());
-    if batching == Batching::Run && !nodes.any(needs_analysis) {
+    if batching == Batching::Run && !sinks.iter().zip(inputs).any(needs_analysis) {
         return;
     }
 
@@ -181,6 +188,46 @@ pub(super) fn check(
 
 fn contract_of(sink: &SinkNode) -> Option<&Contract> {
     sink.contract.as_ref().map(|binding| &binding.contract)
+}
+
+/// Whether only row-level steps lead from a source to `view`, none of them writes a column of `key`,
+/// and `key` includes the key of that source, if it has one. Duplicates can then only come from the
+/// source, so [`SinkNode::duplicates_from`] is `None` without tracing any expression.
+fn is_source_key(checker: &ScenarioChecker<'_, '_>, view: Option<usize>, key: &[String]) -> bool {
+    let is_written_by = |action: &RowAction| match action {
+        RowAction::Assign(assignments) => assignments.iter().any(|(name, _)| key.contains(name)),
+        RowAction::Rename(pairs) => pairs.iter().any(|(_, new)| key.contains(new)),
+        RowAction::DropColumns(_)
+        | RowAction::KeepColumns(_)
+        | RowAction::KeepWhere(_)
+        | RowAction::DropWhere(_) => false,
+    };
+
+    let mut next = view;
+    while let Some(at) = next
+        && let Some(view) = checker.views.get(at)
+        && let Some(node) = checker.nodes.get(view.node.index())
+        && key.iter().all(|name| find(&view.cols, name).is_some())
+    {
+        let step = at.checked_sub(checker.endpoints.len());
+        let step = step.and_then(|step| checker.step_facts.get(step));
+
+        let keeps_key = match (step.and_then(|step| step.reusable.as_ref()), &node.kind) {
+            (Some(used), _) => {
+                used.entry.shape != StepShape::Set
+                    && !used.written.iter().any(|name| key.contains(name))
+            }
+            (None, NodeKind::Rows(rows)) => !rows.actions.iter().any(is_written_by),
+            (None, NodeKind::Query(_)) => false,
+            (None, NodeKind::Source(source)) => {
+                let contract = source.contract.as_ref().map(|binding| &binding.contract);
+                let own = contract.and_then(Contract::primary_key);
+                return own.is_none_or(|own| own.columns.iter().all(|name| key.contains(name)));
+            }
+        };
+        next = step.and_then(|step| step.input).filter(|_| keeps_key);
+    }
+    false
 }
 
 impl<'c> IncrementAnalysis<'c, '_, '_> {
