@@ -719,7 +719,9 @@ impl ResumePoint {
                  they were copied or moved, their rows are now appended twice"
             ));
         }
-        added.files.extend(self.read.renamed());
+        for (name, stamp) in self.read.renamed() {
+            added.files.entry(name).or_insert(stamp);
+        }
 
         for (name, source) in &self.sources {
             if let Some(next) = source.finish(context, versions.remove(name), record)? {

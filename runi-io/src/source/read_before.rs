@@ -14,7 +14,7 @@ use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -43,6 +43,21 @@ pub struct FileStamp {
     /// source is new there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Fingerprint>,
+    /// The same for each other source that has read the file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_identities: Vec<Fingerprint>,
+}
+
+impl FileStamp {
+    fn identities(&self) -> impl Iterator<Item = Fingerprint> {
+        self.identity.iter().chain(&self.other_identities).copied()
+    }
+
+    fn set_identities(&mut self, identities: BTreeSet<Fingerprint>) {
+        let mut identities = identities.into_iter();
+        self.identity = identities.next();
+        self.other_identities = identities.collect();
+    }
 }
 
 /// The version of a Delta table that was read.
@@ -146,8 +161,8 @@ pub struct ReadBefore {
     next_arrival: OnceLock<u64>,
     /// See [`ReadBefore::later_files`].
     later_files: Mutex<BTreeMap<String, LaterFiles>>,
-    /// The [`FileStamp::identity`] of each file that this run reads or confirms, by path.
-    identities: Mutex<HashMap<Arc<str>, Fingerprint>>,
+    /// The [`FileStamp::identities`] of each file that this run reads or confirms, by path.
+    identities: Mutex<HashMap<Arc<str>, BTreeSet<Fingerprint>>>,
     /// The files that an earlier run has read under another name, by their new one.
     renamed: Mutex<ReadFiles>,
     /// See [`ReadBefore::is_feed`].
@@ -228,8 +243,7 @@ impl ReadBefore {
         // Load the rewrites after listing, because an erasure may have just changed one of the
         // files.
         let rewrites = InputRewrites::load(&self.root)?;
-        let renamed = self.find_renamed(spec, &files)?;
-        let mut listed = Vec::new();
+        let mut compared = Vec::with_capacity(files.len());
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
             if let Some(stamp) = earlier
@@ -238,14 +252,18 @@ impl ReadBefore {
                 lock(&self.replaced).remove(&*file.name);
             }
 
-            let content = if renamed.contains(&*file.name) {
-                Content::Old
-            } else {
-                match self.compare(&file, &rewrites)? {
-                    FileState::Unchanged => Content::Old,
-                    FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
-                    FileState::New => Content::New,
-                }
+            let state = self.compare(&file, &rewrites)?;
+            compared.push((file, state));
+        }
+
+        let mut renamed = self.find_renamed(spec, &compared)?;
+        let mut listed = Vec::with_capacity(compared.len());
+        for (file, state) in compared {
+            let content = match (renamed.remove(&file.name), state) {
+                (Some(content), _) => content,
+                (None, FileState::Unchanged) => Content::Old,
+                (None, FileState::Changed(stamp)) => self.classify_change(spec, &file, stamp)?,
+                (None, FileState::New) => Content::New,
             };
             listed.push((file, content));
         }
@@ -287,8 +305,15 @@ impl ReadBefore {
 
     fn record_identity(&self, spec: &SourceSpec<'_>, file: &DataFile) {
         if let Some(identity) = identity(spec, file) {
-            lock(&self.identities).insert(Arc::clone(&file.name), identity);
+            let mut identities = lock(&self.identities);
+            let of_file = identities.entry(Arc::clone(&file.name)).or_default();
+            of_file.insert(identity);
         }
+    }
+
+    fn identities_of(&self, path: &str) -> BTreeSet<Fingerprint> {
+        let identities = lock(&self.identities);
+        identities.get(path).cloned().unwrap_or_default()
     }
 
     /// By the view name of each source in [`Self::rereads_later_files`] that has a rewritten file.
@@ -357,11 +382,11 @@ impl ReadBefore {
         let identities: BTreeSet<(Fingerprint, &String)> = names
             .iter()
             .filter_map(|name| self.files.get(*name).or_else(|| renamed.get(*name)))
-            .filter_map(|stamp| Some((stamp.identity?, &stamp.digest)))
+            .flat_map(|stamp| stamp.identities().map(|identity| (identity, &stamp.digest)))
             .collect();
         let is_renamed = |stamp: &FileStamp| {
-            let identity = stamp.identity;
-            identity.is_some_and(|identity| identities.contains(&(identity, &stamp.digest)))
+            let mut own = stamp.identities();
+            own.any(|identity| identities.contains(&(identity, &stamp.digest)))
         };
 
         // The checkpoint also has the files of other sources.
@@ -389,14 +414,26 @@ impl ReadBefore {
 
     /// The stamp of a file that this run has read. `now` is its start, in milliseconds since 1970.
     pub fn stamp(&self, file: &FileRecord, now: u64) -> FileStamp {
-        FileStamp {
+        let mut stamp = FileStamp {
             bytes: file.bytes,
             digest: file.digest.clone(),
             records: file.rows,
             at: now,
             arrival: self.arrival(&file.path),
-            identity: lock(&self.identities).get(file.path.as_str()).copied(),
-        }
+            identity: None,
+            other_identities: Vec::new(),
+        };
+
+        // The sources that have read the same content before need not have read it in this run.
+        let name = self.name(file);
+        let renamed = lock(&self.renamed);
+        let earlier = self.files.get(&name).into_iter().chain(renamed.get(&name));
+        let earlier = earlier.filter(|earlier| earlier.digest == file.digest);
+
+        let mut identities = self.identities_of(&file.path);
+        identities.extend(earlier.flat_map(FileStamp::identities));
+        stamp.set_identities(identities);
+        stamp
     }
 
     /// The [`FileStamp::arrival`] of a listed file. One with a [`hidden_name`] counts as new.
@@ -442,7 +479,7 @@ impl ReadBefore {
         for name in lock(&self.confirmed).iter() {
             if let Some(stamp) = files.get_mut(name) {
                 stamp.at = now;
-                stamp.identity = lock(&self.identities).get(name.as_str()).copied();
+                stamp.set_identities(self.identities_of(name));
             }
         }
         files
@@ -462,43 +499,71 @@ impl ReadBefore {
         }
     }
 
-    /// The paths of the `files` that an earlier run has read under a name that is gone.
+    /// The `files` that an earlier run has last read under a name that is gone, by path. They may
+    /// have grown since.
     ///
     /// The same content is not enough, because a producer may send it again as a new file.
     fn find_renamed(
         &self,
         spec: &SourceSpec<'_>,
-        files: &[DataFile],
-    ) -> Result<BTreeSet<String>, StorageError> {
-        let unknown: BTreeMap<Fingerprint, &DataFile> = files
+        files: &[(DataFile, FileState<'_>)],
+    ) -> Result<HashMap<Arc<str>, Content>, StorageError> {
+        let candidates: BTreeMap<Fingerprint, &(DataFile, FileState<'_>)> = files
             .iter()
-            .filter(|file| !self.files.contains_key(&*file.name))
-            .filter_map(|file| Some((identity(spec, file)?, file)))
+            .filter(|(_, state)| !matches!(state, FileState::Unchanged))
+            .filter_map(|entry| Some((identity(spec, &entry.0)?, entry)))
             .collect();
 
         // Renaming a directory renames all of its files, so each lookup has to be cheap.
-        let names = LazyCell::new(|| HashSet::<&str>::from_iter(files.iter().map(|it| &*it.name)));
+        let paths = || files.iter().map(|(file, _)| &*file.name);
+        let names = LazyCell::new(|| HashSet::<&str>::from_iter(paths()));
         let is_listed = |name: &str, stamp: &FileStamp| {
-            let has_hidden_name = |file: &DataFile| hidden_name(&file.name, &stamp.digest) == name;
-            names.contains(name) || Self::is_hidden(name) && files.iter().any(has_hidden_name)
+            let has_hidden_name = |path: &str| hidden_name(path, &stamp.digest) == name;
+            names.contains(name) || Self::is_hidden(name) && paths().any(has_hidden_name)
         };
 
-        let mut paths = BTreeSet::new();
+        let mut earlier: Vec<(&DataFile, &FileStamp)> = Vec::new();
         for (name, stamp) in &self.files {
-            let Some(file) = stamp.identity.and_then(|identity| unknown.get(&identity)) else {
+            let mut identities = stamp.identities();
+            let Some((identity, (file, state))) =
+                identities.find_map(|identity| candidates.get_key_value(&identity))
+            else {
+                continue;
+            };
+
+            // A file that gets an earlier name back may have grown under the other one.
+            let is_newer = match state {
+                FileState::Changed(own) => {
+                    own.identities().any(|it| it == *identity)
+                        && own.bytes < stamp.bytes
+                        && own.at <= stamp.at
+                }
+                FileState::New | FileState::Unchanged => true,
+            };
+            if is_newer && !is_listed(name, stamp) {
+                earlier.push((file, stamp));
+            }
+        }
+
+        // Each earlier name keeps its stamp, so the longest one has all the records that were read.
+        earlier.sort_by_key(|(_, stamp)| Reverse(stamp.bytes));
+        let mut renamed = HashMap::new();
+        for (file, stamp) in earlier {
+            let content = if renamed.contains_key(&file.name) {
+                continue;
+            } else if content_digest(file)? == stamp.digest {
+                Content::Old
+            } else if stamp.records > 0 && self.can_resume(spec, file, stamp)? {
+                Content::NewAfter(stamp.records)
+            } else {
                 continue;
             };
 
             let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
-            if !self.files.contains_key(&new_name)
-                && !is_listed(name, stamp)
-                && content_digest(file)? == stamp.digest
-            {
-                lock(&self.renamed).insert(new_name, stamp.clone());
-                paths.insert(file.name.to_string());
-            }
+            lock(&self.renamed).insert(new_name, stamp.clone());
+            renamed.insert(Arc::clone(&file.name), content);
         }
-        Ok(paths)
+        Ok(renamed)
     }
 
     /// Looks for both forms of the file's name, because labels may have changed since it was read.
@@ -560,6 +625,17 @@ impl ReadBefore {
         Ok(is_same)
     }
 
+    /// Whether a run may read only the records after those of `stamp`.
+    fn can_resume(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        stamp: &FileStamp,
+    ) -> Result<bool, StorageError> {
+        let is_divisible = !self.groups_by_file || spec.location.shape.filename.is_none();
+        Ok(is_divisible && has_only_grown(spec, file, stamp)?)
+    }
+
     /// Decides which records of a changed file are new.
     fn classify_change(
         &self,
@@ -567,12 +643,9 @@ impl ReadBefore {
         file: &DataFile,
         stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
-        let is_divisible = !self.groups_by_file || spec.location.shape.filename.is_none();
         match &self.on_rewrite {
             _ if stamp.records == 0 => Ok(Content::New),
-            _ if is_divisible && has_only_grown(spec, file, stamp)? => {
-                Ok(Content::NewAfter(stamp.records))
-            }
+            _ if self.can_resume(spec, file, stamp)? => Ok(Content::NewAfter(stamp.records)),
             RewritePolicy::Reread => Ok(Content::Rewritten),
             RewritePolicy::Skip => Ok(Content::NewAfter(u64::MAX)),
             RewritePolicy::Reject { scenario } => {

@@ -4,6 +4,7 @@ use super::support::{Fixture, counts, write_foreign_rows};
 use chrono::{TimeDelta, Utc};
 use runi_io::dataset::DatasetState;
 use runi_model::record::RunRecord;
+use std::io::Write as _;
 
 const CONTRACT: &str = "contracts/item.contract";
 const FIELDS: &str = "  id int64 @required\n  at timestamp(UTC)\n  v int64\n";
@@ -428,6 +429,98 @@ fn a_file_that_is_touched_and_renamed_is_not_read_again() {
     std::fs::rename(fixture.path("in/a.csv"), fixture.path("in/z.csv")).unwrap();
     fixture.run(1);
     assert_eq!(stored(&fixture, "id"), [1]);
+}
+
+#[test]
+fn a_file_that_grows_under_changing_names_delivers_each_record_once() {
+    // Each action adds a record, renames the file, or both.
+    let actions = [
+        (true, None),
+        (false, Some("in/a.csv")),
+        (false, Some("in/b.csv")),
+        (true, Some("in/a.csv")),
+        (true, Some("in/b.csv")),
+    ];
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "0,,1\n");
+    let mut path = fixture.path("in/a.csv");
+    if path.metadata().unwrap().created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    let mut file = std::fs::File::options().append(true).open(&path).unwrap();
+    let mut expected = vec![0];
+    let pairs = actions
+        .iter()
+        .flat_map(|first| actions.iter().flat_map(move |second| [first, second]));
+    for (step, (grows, name)) in (1..).zip(pairs) {
+        if *grows {
+            writeln!(file, "{step},,1").unwrap();
+            expected.push(step);
+        }
+        if let Some(name) = name {
+            std::fs::rename(&path, fixture.path(name)).unwrap();
+            path = fixture.path(name);
+        }
+
+        fixture.run(1);
+        assert_eq!(stored(&fixture, "id"), expected, "step {step}");
+    }
+}
+
+#[test]
+fn a_reread_by_one_source_does_not_make_another_one_forget_a_file() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    fixture.write(
+        "features/load.dsl",
+        r#"Feature: Load
+
+Scenario: Load
+  @source(type=csv, path="in/*.csv", contract=Item, since=last) as all_files
+  @source(type=csv, path="in/b*.csv", contract=Item, since=last) as b_files
+  @step(name=First)
+    @do select * from all_files
+  @sink(type=delta, path="out/all", contract=Item, mode=merge)
+  @step(name=Second)
+    @do select * from b_files
+  @sink(type=delta, path="out/dst", contract=Item, mode=merge)
+"#,
+    );
+    fixture.write("in/b1.csv", "id,at,v\n1,,1\n");
+    load(&fixture, "9,,0\n");
+    fixture.write("in/b2.csv", "id,at,v\n1,,2\n");
+    fixture.run(1);
+    load(&fixture, "9,,5\n");
+
+    std::fs::rename(fixture.path("in/b1.csv"), fixture.path("in/b1x.csv")).unwrap();
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "v"), [2]);
+}
+
+#[test]
+fn each_source_recognizes_the_renamed_files_that_it_has_read() {
+    let fixture = fixture("", "since=last", "append");
+    fixture.replace(
+        "features/load.dsl",
+        "as src\n",
+        "as all_files\n  \
+         @source(type=csv, path=\"in/a*.csv\", contract=Item, since=last) as a_files\n  \
+         @step(name=Both)\n    \
+         @do select * from all_files union all select id * 10, at, v from a_files\n",
+    );
+    fixture.write("in/b.csv", "id,at,v\n2,,1\n");
+    load(&fixture, "1,,1\n");
+    assert_eq!(stored(&fixture, "id"), [1, 2, 10]);
+
+    for (old, new, expected) in [
+        ("in/a.csv", "in/a1.csv", [1, 2, 10].as_slice()),
+        ("in/b.csv", "in/a2.csv", &[1, 2, 10, 20]),
+        ("in/a2.csv", "in/a3.csv", &[1, 2, 10, 20]),
+    ] {
+        std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+        fixture.run(1);
+        assert_eq!(stored(&fixture, "id"), expected, "{new}");
+    }
 }
 
 #[test]
