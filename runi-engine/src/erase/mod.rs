@@ -506,7 +506,8 @@ impl Erasure<'_> {
             problems.push(problem.to_owned());
         }
         if target.is_former_output && found.old_rows > 0 {
-            let problem = "earlier versions of the table have the person's rows; vacuum it";
+            let problem = "earlier versions of the table have the person's rows; ask its owner to \
+                 vacuum it, which permanently deletes those versions";
             problems.push(problem.to_owned());
         }
         if target.report.kind != ErasureTargetKind::Source && found.shared_rows > 0 {
