@@ -21,8 +21,8 @@ use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 pub(crate) struct RunContext {
     pub(crate) connectors: Connectors,
@@ -34,8 +34,9 @@ pub(crate) struct RunContext {
     /// See [`RunOptions::rewrites`](super::RunOptions::rewrites).
     pub(crate) rewrites: bool,
     pub(crate) resolution: Resolution,
-    /// The versions of the inputs before the run, which its datasets record.
-    pub(crate) input_versions: Option<InputFingerprint>,
+    /// The versions of the inputs, which the datasets record. Set after the sources were opened,
+    /// unless the outputs can never be fresh.
+    pub(crate) input_versions: OnceLock<InputFingerprint>,
     /// The checkpoint to resume from. `None` unless a source has `since=`.
     pub(crate) start: Option<ResumePoint>,
     /// The stream batch that this run executes, if any.

@@ -236,7 +236,7 @@ pub(crate) fn finish(
     }
     batch.lacks_valid_rows = !has_rows || lacks_valid_rows(pipeline, &staged);
     batch.all_quarantined = all_quarantined(pipeline, execution);
-    batch.input_versions = context.input_versions;
+    batch.input_versions = context.input_versions.get().copied();
     batch.validations = validation::sign(pipeline, &staged, context);
     record.batch.clone_from(&batch.identity);
     if has_rows {

@@ -72,7 +72,10 @@ pub(crate) fn batch(
     let mut digests: Vec<&String> = inputs.iter().map(|input| &input.digest).collect();
     digests.sort_unstable();
 
-    let versions = context.input_versions.filter(|_| context.start.is_none());
+    let versions = context
+        .input_versions
+        .get()
+        .filter(|_| context.start.is_none());
     let versioned_inputs = versions.map(|versions| hash(&(versions, variables(pipeline))));
 
     let is_snapshot =

@@ -108,7 +108,7 @@ use execution::{Execution, ExecutionSettings, OutputSenders, TreeInput};
 use quarantine_writer::QuarantineWriter;
 use runi_io::commit::{CommitJournal, OutputLocks};
 use runi_io::connector::Connectors;
-use runi_io::dataset::{InputFingerprint, Resolution};
+use runi_io::dataset::Resolution;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::RunLog;
 use runi_io::secret::SecretOrigins;
@@ -123,9 +123,9 @@ use runi_sql::{EvaluationContext, QuerySession, RunClock, SessionOptions};
 use sink_writer::SinkThread;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use stream::StreamBatch;
 use tokio::sync::Notify;
@@ -322,9 +322,7 @@ fn run_batch(
         let mut retry = RetryPlan::default();
         loop {
             // Recover before any source is read, because it may be an output of the killed run.
-            if recover(pipeline, options)? {
-                observed = None;
-            }
+            recover(pipeline, options)?;
             let versions = observe_inputs(pipeline, options, observed.take(), &mut record);
 
             let start = RunStart::find(pipeline, options, versions, stream.clone(), &retry, clock);
@@ -416,7 +414,7 @@ fn observe_inputs(
     options: &RunOptions,
     observed: Option<InputVersions>,
     record: &mut RunRecord,
-) -> Option<InputFingerprint> {
+) -> Option<InputVersions> {
     let is_batch = options.recorded && pipeline.stream.is_none() && options.replayed.is_empty();
     if !is_batch {
         return None;
@@ -425,7 +423,7 @@ fn observe_inputs(
     let versions = observed.unwrap_or_else(|| InputVersions::observe(pipeline, options));
     versions.wait_until_stable();
     record.input_versions = versions.by_name();
-    versions.fingerprint()
+    Some(versions)
 }
 
 fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
@@ -488,7 +486,7 @@ impl RetryPlan {
 
 /// What an attempt knows before it reads any source.
 struct RunStart {
-    input_versions: Option<InputFingerprint>,
+    input_versions: Option<InputVersions>,
     mask_keys: MaskKeys,
     datasets: Arc<Datasets>,
     checkpoint: Option<ResumePoint>,
@@ -500,7 +498,7 @@ impl RunStart {
     fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
-        input_versions: Option<InputFingerprint>,
+        input_versions: Option<InputVersions>,
         stream: Option<Arc<StreamBatch>>,
         retry: &RetryPlan,
         clock: RunClock,
@@ -596,7 +594,7 @@ fn attempt(
         is_forced: options.force,
         rewrites: options.rewrites,
         resolution: options.resolution,
-        input_versions: start.input_versions,
+        input_versions: OnceLock::new(),
         start: start.checkpoint,
         stream: start.stream,
         driver_sources: BTreeMap::new(),
@@ -617,6 +615,11 @@ fn attempt(
     });
 
     let (compiled, settings, distributed) = prepare(pipeline, options, &context, pool, record)?;
+    let observed = start.input_versions;
+    if let Some(versions) = observed.and_then(|it| it.confirm(pipeline, options)) {
+        context.input_versions.get_or_init(|| versions);
+    }
+
     let workers = settings.workers;
     let mut writers = finish::open_sinks(pipeline, &context, &compiled, distributed.as_ref())?;
     let mut quarantine = QuarantineWriter::start(pipeline, &context, distributed.as_ref())?;
@@ -804,12 +807,10 @@ fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError>
 
 /// Completes the commits of killed runs. Fails if the pipeline uses an output that is still
 /// missing.
-///
-/// Returns whether it has completed a commit.
-fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<bool, EngineError> {
+fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
     // Tests must not change the workspace.
     if !options.recorded {
-        return Ok(false);
+        return Ok(());
     }
 
     let commits = runi_io::commit::recover(&options.root, &options.connectors)?;
@@ -818,8 +819,7 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<bool, EngineErro
         return Err(EngineError::Storage(StorageError::Unfinished(commit)));
     }
 
-    rewrites::recover(&pipeline.environment, options)?;
-    Ok(!commits.completed.is_empty())
+    rewrites::recover(&pipeline.environment, options)
 }
 
 /// Whether a pipeline reads or writes an output of an unfinished commit.

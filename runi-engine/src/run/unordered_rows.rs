@@ -44,7 +44,7 @@ pub(super) fn wrap(
     // A local run needs the hash too, because the run before or after it may be distributed.
     let is_batch_compared = pipeline.has_incremental_readers || context.is_distributed;
     // Other scenarios only run after a change, so the hash rarely keeps their readers fresh.
-    let is_never_fresh = context.input_versions.is_none();
+    let is_never_fresh = context.input_versions.get().is_none();
     let is_order_arbitrary = has_arbitrary_order(sink, compiled);
     let is_needed = is_batch_compared || sink.metadata || is_never_fresh && is_order_arbitrary;
 

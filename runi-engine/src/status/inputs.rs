@@ -7,12 +7,12 @@
 use super::StaleReason;
 use super::upstream::{IntervalVersion, RowSelection, UpstreamDataset, WriterIntervals, mix};
 use super::versions::{
-    Observation, Version, count_rows, find_dataset, ignore_denial, observe, observe_storage,
+    DatasetLookup, Observation, Version, count_rows, find_dataset, ignore_denial, observe,
+    observe_storage,
 };
 use super::volatility::volatility;
 use crate::run::RunOptions;
 use crate::run::datasets::path_without_server;
-use runi_io::StorageError;
 use runi_io::dataset::{Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset};
 use runi_io::secret::find_key;
 use runi_model::interval::{Interval, IntervalUnit};
@@ -23,6 +23,8 @@ use runi_model::zone::Zone;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::sync::Arc;
+use uuid::Uuid;
 
 /// How the inputs of a completed interval differ from those of its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +104,47 @@ pub(crate) struct InputVersions {
     has_wide_loads: bool,
     shared: Vec<Input>,
     volatility: Option<&'static str>,
+    /// The datasets whose states the versions were taken from.
+    revisions: Arc<Vec<DatasetRevision>>,
+}
+
+/// The last commit of an input dataset when it was observed.
+#[derive(Debug, Clone)]
+struct DatasetRevision {
+    location: DataLocation,
+    id: Uuid,
+    revision: u64,
+    data_version: Fingerprint,
+}
+
+/// What has happened to a dataset since a [`DatasetRevision`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LaterCommits {
+    None,
+    /// If they affect a run, its input versions have changed.
+    Visible,
+    /// One commit may have reverted another, so that the input versions are the same again.
+    PossiblyReverted,
+}
+
+impl DatasetRevision {
+    fn later_commits(&self, options: &RunOptions) -> LaterCommits {
+        let dataset = find_dataset(&self.location, options).ok().flatten();
+        let state = dataset.and_then(|dataset| dataset.state);
+        let Some(state) = state.filter(|state| state.id == self.id) else {
+            return LaterCommits::PossiblyReverted;
+        };
+
+        // Only snapshots and intervals have versions that are derived from their content.
+        let mut writers = state.writers.values();
+        let may_repeat = state.data_version == self.data_version
+            || writers.any(|writer| !writer.intervals.is_empty());
+        match state.revision.checked_sub(self.revision) {
+            Some(0) => LaterCommits::None,
+            Some(count) if count == 1 || !may_repeat => LaterCommits::Visible,
+            _ => LaterCommits::PossiblyReverted,
+        }
+    }
 }
 
 impl InputVersions {
@@ -117,7 +160,43 @@ impl InputVersions {
         std::thread::sleep(racy_for.unwrap_or_default());
     }
 
-    /// The value for [`LoadRecord::input_versions`]. `None` if the outputs can never be fresh.
+    /// The value for [`LoadRecord::input_versions`]. Call it after the sources were opened.
+    ///
+    /// If an input has changed since the observation, it is unknown which version the run reads.
+    /// The result is then unique, so that no later run takes this one for a load of its own inputs.
+    /// The observed version would not do: it may be that of the previous batch, and an upstream
+    /// revert would bring it back.
+    pub(crate) fn confirm(
+        &self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+    ) -> Option<InputFingerprint> {
+        let mut recorded = self.fingerprint()?;
+        let commits = self.revisions.iter().map(|it| it.later_commits(options));
+        let commits = commits.max().unwrap_or(LaterCommits::None);
+
+        // The versions of other inputs never repeat, so they only matter if they identify a batch.
+        let identifies_batch =
+            pipeline.compares_input_contents() && !self.has_interval && !pipeline.has_checkpoints();
+        let current = match commits {
+            LaterCommits::None if !identifies_batch => return Some(recorded),
+            LaterCommits::None | LaterCommits::Visible => {
+                Self::observe(pipeline, options).fingerprint()
+            }
+            LaterCommits::PossiblyReverted => None,
+        };
+
+        let unique = Fingerprint::of([Uuid::new_v4()]);
+        if current.is_none_or(|current| current.loads != recorded.loads) {
+            recorded.loads = unique;
+        }
+        if current.is_none_or(|current| current.shared != recorded.shared) {
+            recorded.shared = unique.to_bits() as u32;
+        }
+        Some(recorded)
+    }
+
+    /// The hashes of the versions. `None` if the outputs can never be fresh.
     pub(crate) fn fingerprint(&self) -> Option<InputFingerprint> {
         if self.has_interval {
             // The versions of some inputs still tell whether these have changed.
@@ -312,6 +391,7 @@ impl<'a> ScenarioInputs<'a> {
                 has_wide_loads: false,
                 shared: vec![settings(pipeline)],
                 volatility: volatility(pipeline),
+                revisions: Arc::default(),
             },
             by_interval: Vec::new(),
             purgeable: Vec::new(),
@@ -343,7 +423,9 @@ impl<'a> ScenarioInputs<'a> {
             .filter(|(reader, _)| has_interval && *reader == node.id)
             .map(|(_, path)| location.with_template(Some(path)))
             .filter_map(|path| {
-                let dataset = self.dataset_or_unreadable(&name, find_dataset(&path, options))?;
+                let lookup = find_dataset(&path, options);
+                self.add_revision(&path, &lookup);
+                let dataset = self.dataset_or_unreadable(&name, lookup)?;
                 Some((path, dataset))
             })
             .collect();
@@ -351,6 +433,7 @@ impl<'a> ScenarioInputs<'a> {
         let is_written = pipeline.sinks_read_by(node.id).next().is_some();
         if has_interval && is_template(location) {
             let lookup = ignore_denial(find_dataset(location, options), location, is_written);
+            self.add_revision(location, &lookup);
             let dataset = self.dataset_or_unreadable(&name, lookup);
             let dataset = dataset.unwrap_or_default();
             let mut path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
@@ -367,6 +450,7 @@ impl<'a> ScenarioInputs<'a> {
 
         let (observed, dataset) = observe(location, has_interval, options);
         let dataset = ignore_denial(dataset, location, is_written);
+        self.add_revision(location, &dataset);
         if has_interval && let Some(dataset) = self.dataset_or_unreadable(&name, dataset) {
             datasets.push((location.clone(), dataset));
         }
@@ -423,6 +507,19 @@ impl<'a> ScenarioInputs<'a> {
         }
     }
 
+    fn add_revision(&mut self, location: &DataLocation, lookup: &DatasetLookup) {
+        if let Ok(Some(dataset)) = lookup
+            && let Some(state) = &dataset.state
+        {
+            Arc::make_mut(&mut self.common.revisions).push(DatasetRevision {
+                location: location.clone(),
+                id: state.id,
+                revision: state.revision,
+                data_version: state.data_version,
+            });
+        }
+    }
+
     /// Adds a source to [`InputFingerprint::sources`]. Its name and its options are left out.
     fn identify_source(&mut self, location: &DataLocation) {
         let connection = location.format.connection().unwrap_or_default();
@@ -444,7 +541,7 @@ impl<'a> ScenarioInputs<'a> {
     fn dataset_or_unreadable(
         &mut self,
         name: &str,
-        lookup: Result<Option<StoredDataset>, StorageError>,
+        lookup: DatasetLookup,
     ) -> Option<StoredDataset> {
         lookup.unwrap_or_else(|_| {
             self.common.shared.push(Input {

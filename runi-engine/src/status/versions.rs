@@ -61,7 +61,7 @@ impl From<Version> for Observation {
 }
 
 /// The result of [`find_dataset`].
-type DatasetLookup = Result<Option<StoredDataset>, StorageError>;
+pub(super) type DatasetLookup = Result<Option<StoredDataset>, StorageError>;
 
 /// The version of a location, and its dataset if it may be one. A database is only asked for its
 /// state if the caller `needs_dataset`.

@@ -34,7 +34,7 @@ use runi_sql::{EvaluationContext, RunClock};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 const READING: &str = "cannot read the driver's request";
 
@@ -151,7 +151,7 @@ impl Host {
             is_forced: false,
             rewrites: false,
             resolution: Resolution::Strict,
-            input_versions: None,
+            input_versions: OnceLock::new(),
             start: None,
             stream: None,
             driver_sources: std::mem::take(&mut recipe.sources),

@@ -12,6 +12,7 @@ use runi_model::contract::OnFail;
 use runi_model::ir::QueryNode;
 use runi_model::ir::SourceOrigin;
 use runi_sql::{QuerySession, RunClock, SessionOptions};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ fn context() -> RunContext {
         is_forced: false,
         rewrites: false,
         resolution: runi_io::dataset::Resolution::Strict,
-        input_versions: None,
+        input_versions: OnceLock::new(),
         hashes_inputs: true,
         pushes_down: true,
         root: std::path::PathBuf::new(),

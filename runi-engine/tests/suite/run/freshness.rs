@@ -7,9 +7,14 @@ use runi_engine::run::RunOptions;
 use runi_engine::runner::{
     BackfillNotice, IntervalRange, Requester, Runner, RunnerEvent, RunnerRequest, stale_intervals,
 };
+use runi_io::StorageError;
+use runi_io::connector::{Connector, Connectors};
 use runi_io::dataset::Resolution;
+use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::interval::Interval;
+use runi_model::ir::DataLocation;
 use serde_json::json;
+use std::sync::Arc;
 
 const ITEM: &str = "Contract: Item\n  day  date   @required\n  v    int64  @required\n";
 const FEATURE: &str = "features/all.dsl";
@@ -204,6 +209,141 @@ Scenario: Load
     assert_eq!(first_day.run(), ["load 01"]);
     assert_eq!(values(&fixture, "out/days", "v"), ["2", "2"]);
     assert_eq!(first_day.run(), NOTHING);
+}
+
+/// Calls a function after a run has observed the versions of its inputs, and before it opens them.
+struct BeforeOpen(Box<dyn Fn() + Send + Sync>);
+
+impl std::fmt::Debug for BeforeOpen {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("BeforeOpen")
+    }
+}
+
+impl Source for BeforeOpen {
+    fn read(&self, _: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, StorageError> {
+        unreachable!("it handles no location")
+    }
+
+    fn for_run(&self, _: &[&DataLocation]) -> Option<Arc<dyn Source>> {
+        (self.0)();
+        None
+    }
+}
+
+/// The connectors of a run during which `change` happens.
+fn before_open(
+    fixture: &Arc<Fixture>,
+    change: impl Fn(&Fixture) + Send + Sync + 'static,
+) -> Connectors {
+    let fixture = Arc::clone(fixture);
+    let hook = BeforeOpen(Box::new(move || change(&fixture)));
+    file_connectors().with(Connector::new("race", |_| false).with_source(Arc::new(hook)))
+}
+
+#[test]
+fn a_batch_that_arrives_as_a_triggered_run_starts_is_appended_once() {
+    let load = |path: &str| {
+        format!(
+            r#"
+Scenario: Load
+  @source(type=csv, path="{path}", contract=Item) as items
+  @sink(type=delta, path="out/all", mode=append)
+"#
+        )
+    };
+    let first = CHAIN.split("\nScenario: Second").next().unwrap();
+
+    for (scenarios, has_upstream) in [
+        (load("in/2026-01-01.csv"), false),
+        (format!("{first}{}", load("out/first.csv")), true),
+    ] {
+        let fixture = Arc::new(workspace(&scenarios));
+        Command::new(&fixture).run();
+
+        let mut racing = Command::new(&fixture).automatic("load");
+        racing.options.connectors = before_open(&fixture, move |fixture| {
+            deliver(fixture, 1, 2);
+            if has_upstream {
+                Command::new(fixture).only("first").run();
+            }
+        });
+        racing.run();
+        Command::new(&fixture).run();
+
+        let mut appended = values(&fixture, "out/all", "v");
+        appended.sort();
+        assert_eq!(appended, ["1", "2"], "{scenarios}");
+        assert_eq!(Command::new(&fixture).run(), NOTHING);
+    }
+}
+
+#[test]
+fn a_run_that_races_an_upstream_commit_is_stale_after_the_commit_is_reverted() {
+    let snapshot = r#"@source(type=csv, path="in/2026-01-01.csv", contract=Item) as items"#;
+    let daily = "@source(type=csv, path=\"in/${start}.csv\", contract=Item) as items\n  \
+         @interval(day)";
+    for (source, middle, reads, mode) in [
+        (snapshot, r#"csv, path="out/mid.csv""#, ")", ""),
+        (snapshot, r#"delta, path="out/mid""#, ")", ""),
+        (
+            snapshot,
+            r#"csv, path="out/mid.csv""#,
+            ", since=last)",
+            ", mode=merge, key=day",
+        ),
+        (
+            daily,
+            r#"csv, path="out/${start}.csv""#,
+            ")\n  @interval(day)",
+            ", mode=append",
+        ),
+    ] {
+        let fixture = Arc::new(workspace(&format!(
+            r#"
+Scenario: Up
+  {source}
+  @sink(type={middle}, contract=Item)
+
+Scenario: Down
+  @source(type={middle}, contract=Item{reads}
+  @sink(type=delta, path="out/down"{mode})
+"#
+        )));
+        let run = move |fixture: &Fixture, slug: &str, connectors: Connectors| {
+            let mut command = Command::new(fixture).only(slug);
+            if source == daily {
+                command = command.days(1, 1);
+            }
+            command.options.connectors = connectors;
+            command.run()
+        };
+        let publish = move |fixture: &Fixture, value: u32| {
+            deliver(fixture, 1, value);
+            assert_eq!(run(fixture, "up", file_connectors()).len(), 1);
+        };
+        publish(&fixture, 1);
+
+        let racing = before_open(&fixture, move |fixture| publish(fixture, 2));
+        run(&fixture, "down", racing);
+        assert_eq!(values(&fixture, "out/down", "v"), ["2"], "{middle}{reads}");
+
+        publish(&fixture, 1);
+        run(&fixture, "down", file_connectors());
+        assert_eq!(values(&fixture, "out/down", "v"), ["1"], "{middle}{reads}");
+        assert_eq!(run(&fixture, "down", file_connectors()), NOTHING);
+
+        // If the revert comes just as early, the run cannot tell whether it has opened the commit.
+        publish(&fixture, 3);
+        let racing = before_open(&fixture, move |fixture| {
+            publish(fixture, 4);
+            publish(fixture, 3);
+        });
+        run(&fixture, "down", racing);
+        assert_eq!(run(&fixture, "down", file_connectors()).len(), 1);
+        assert_eq!(run(&fixture, "down", file_connectors()), NOTHING);
+        assert_eq!(values(&fixture, "out/down", "v"), ["3"], "{middle}{reads}");
+    }
 }
 
 const CHAIN: &str = r#"
