@@ -13,7 +13,9 @@ use super::versions::{
 use super::volatility::volatility;
 use crate::run::RunOptions;
 use crate::run::datasets::path_without_server;
-use runi_io::dataset::{Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset};
+use runi_io::dataset::{
+    DatasetState, Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset,
+};
 use runi_io::secret::find_key;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{
@@ -105,19 +107,17 @@ pub(crate) struct InputVersions {
     shared: Vec<Input>,
     volatility: Option<&'static str>,
     /// The datasets whose states the versions were taken from.
-    revisions: Arc<Vec<DatasetRevision>>,
+    datasets: Arc<Vec<ObservedDataset>>,
 }
 
-/// The last commit of an input dataset when it was observed.
+/// An input dataset, with the state that it had when it was observed.
 #[derive(Debug, Clone)]
-struct DatasetRevision {
+struct ObservedDataset {
     location: DataLocation,
-    id: Uuid,
-    revision: u64,
-    data_version: Fingerprint,
+    state: DatasetState,
 }
 
-/// What has happened to a dataset since a [`DatasetRevision`].
+/// What has happened to an [`ObservedDataset`] since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LaterCommits {
     None,
@@ -127,23 +127,37 @@ enum LaterCommits {
     PossiblyReverted,
 }
 
-impl DatasetRevision {
+impl ObservedDataset {
     fn later_commits(&self, options: &RunOptions) -> LaterCommits {
         let dataset = find_dataset(&self.location, options).ok().flatten();
         let state = dataset.and_then(|dataset| dataset.state);
-        let Some(state) = state.filter(|state| state.id == self.id) else {
+        let Some(state) = state.filter(|state| state.id == self.state.id) else {
             return LaterCommits::PossiblyReverted;
         };
 
         // Only snapshots and intervals have versions that are derived from their content.
-        let mut writers = state.writers.values();
-        let may_repeat = state.data_version == self.data_version
-            || writers.any(|writer| !writer.intervals.is_empty());
-        match state.revision.checked_sub(self.revision) {
+        let has_intervals = state.writers.values().any(|it| !it.intervals.is_empty());
+        let may_repeat = has_intervals || state.data_version == self.state.data_version;
+        match state.revision.checked_sub(self.state.revision) {
             Some(0) => LaterCommits::None,
             Some(count) if count == 1 || !may_repeat => LaterCommits::Visible,
+            // A backfill loads another interval with each commit.
+            Some(count) if count <= self.count_new_loads(&state) => LaterCommits::Visible,
             _ => LaterCommits::PossiblyReverted,
         }
+    }
+
+    /// The number of intervals that have another load in a `later` state.
+    fn count_new_loads(&self, later: &DatasetState) -> u64 {
+        let mut count = 0;
+        for (key, writer) in &later.writers {
+            let earlier = self.state.writers.get(key);
+            for (interval, load) in writer.intervals.iter() {
+                let earlier = earlier.and_then(|earlier| earlier.intervals.get(interval));
+                count += u64::from(earlier != Some(load));
+            }
+        }
+        count
     }
 }
 
@@ -172,7 +186,7 @@ impl InputVersions {
         options: &RunOptions,
     ) -> Option<InputFingerprint> {
         let mut recorded = self.fingerprint()?;
-        let commits = self.revisions.iter().map(|it| it.later_commits(options));
+        let commits = self.datasets.iter().map(|it| it.later_commits(options));
         let commits = commits.max().unwrap_or(LaterCommits::None);
 
         // The versions of other inputs never repeat, so they only matter if they identify a batch.
@@ -391,7 +405,7 @@ impl<'a> ScenarioInputs<'a> {
                 has_wide_loads: false,
                 shared: vec![settings(pipeline)],
                 volatility: volatility(pipeline),
-                revisions: Arc::default(),
+                datasets: Arc::default(),
             },
             by_interval: Vec::new(),
             purgeable: Vec::new(),
@@ -424,7 +438,7 @@ impl<'a> ScenarioInputs<'a> {
             .map(|(_, path)| location.with_template(Some(path)))
             .filter_map(|path| {
                 let lookup = find_dataset(&path, options);
-                self.add_revision(&path, &lookup);
+                self.remember_state(&path, &lookup);
                 let dataset = self.dataset_or_unreadable(&name, lookup)?;
                 Some((path, dataset))
             })
@@ -433,7 +447,7 @@ impl<'a> ScenarioInputs<'a> {
         let is_written = pipeline.sinks_read_by(node.id).next().is_some();
         if has_interval && is_template(location) {
             let lookup = ignore_denial(find_dataset(location, options), location, is_written);
-            self.add_revision(location, &lookup);
+            self.remember_state(location, &lookup);
             let dataset = self.dataset_or_unreadable(&name, lookup);
             let dataset = dataset.unwrap_or_default();
             let mut path = IntervalPath::new(location, &dataset, &datasets, pipeline.interval_zone);
@@ -450,7 +464,7 @@ impl<'a> ScenarioInputs<'a> {
 
         let (observed, dataset) = observe(location, has_interval, options);
         let dataset = ignore_denial(dataset, location, is_written);
-        self.add_revision(location, &dataset);
+        self.remember_state(location, &dataset);
         if has_interval && let Some(dataset) = self.dataset_or_unreadable(&name, dataset) {
             datasets.push((location.clone(), dataset));
         }
@@ -507,15 +521,13 @@ impl<'a> ScenarioInputs<'a> {
         }
     }
 
-    fn add_revision(&mut self, location: &DataLocation, lookup: &DatasetLookup) {
+    fn remember_state(&mut self, location: &DataLocation, lookup: &DatasetLookup) {
         if let Ok(Some(dataset)) = lookup
             && let Some(state) = &dataset.state
         {
-            Arc::make_mut(&mut self.common.revisions).push(DatasetRevision {
+            Arc::make_mut(&mut self.common.datasets).push(ObservedDataset {
                 location: location.clone(),
-                id: state.id,
-                revision: state.revision,
-                data_version: state.data_version,
+                state: state.clone(),
             });
         }
     }

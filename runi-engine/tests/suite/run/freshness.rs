@@ -279,6 +279,34 @@ Scenario: Load
 }
 
 #[test]
+fn a_concurrent_backfill_of_other_days_leaves_a_day_fresh() {
+    let fixture = Arc::new(workspace(
+        r#"
+Scenario: Up
+  @source(type=csv, path="in/${start}.csv", contract=Item) as items
+  @interval(day)
+  @sink(type=delta, path="out/up", contract=Item, mode=append)
+
+Scenario: Down
+  @source(type=delta, path="out/up", contract=Item) as items
+  @interval(day)
+  @step(name=Today)
+    @do  keep where day >= $start and day < $end
+  @sink(type=delta, path="out/down", contract=Item, mode=append)
+"#,
+    ));
+    Command::new(&fixture).only("up").days(1, 1).run();
+
+    let down = || Command::new(&fixture).only("down").days(1, 1);
+    let mut racing = down();
+    racing.options.connectors = before_open(&fixture, |fixture| {
+        Command::new(fixture).only("up").days(2, 4).run();
+    });
+    assert_eq!(racing.run(), ["down 01"]);
+    assert_eq!(down().run(), NOTHING);
+}
+
+#[test]
 fn a_run_that_races_an_upstream_commit_is_stale_after_the_commit_is_reverted() {
     let snapshot = r#"@source(type=csv, path="in/2026-01-01.csv", contract=Item) as items"#;
     let daily = "@source(type=csv, path=\"in/${start}.csv\", contract=Item) as items\n  \
