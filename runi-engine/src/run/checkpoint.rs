@@ -621,7 +621,8 @@ impl ResumePoint {
         let inputs = batch.map(|batch| batch.inputs.clone());
         // Without a new checkpoint, the next run would meet the same gap.
         let is_settled = self.ahead.is_empty() && self.has_checkpoint() && !self.accepts_gaps;
-        let has_nothing_new = added.files.is_empty() && added.sources.is_empty() && is_settled;
+        let has_same_files = added.files.is_empty() && !self.read.has_renames();
+        let has_nothing_new = has_same_files && added.sources.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
         let is_same = is_idle || has_nothing_new && inputs.is_some() && inputs == self.inputs;
 
@@ -718,9 +719,6 @@ impl ResumePoint {
                 "an earlier run has read the same content as that of {copies} of the new files; if \
                  they were copied or moved, their rows are now appended twice"
             ));
-        }
-        for (name, stamp) in self.read.renamed() {
-            added.files.entry(name).or_insert(stamp);
         }
 
         for (name, source) in &self.sources {

@@ -14,7 +14,7 @@ use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -163,11 +163,69 @@ pub struct ReadBefore {
     later_files: Mutex<BTreeMap<String, LaterFiles>>,
     /// The [`FileStamp::identities`] of each file that this run reads or confirms, by path.
     identities: Mutex<HashMap<Arc<str>, BTreeSet<Fingerprint>>>,
-    /// The files that an earlier run has read under another name, by their new one.
-    renamed: Mutex<ReadFiles>,
+    renames: Mutex<Renames>,
     /// See [`ReadBefore::is_feed`].
     feeds: Mutex<BTreeSet<String>>,
 }
+
+/// The stamps that move to other names, because their files were renamed since the last run.
+#[derive(Debug, Default)]
+struct Renames {
+    /// Each with the identities of the sources that have found the file under its new name.
+    old_names: BTreeMap<String, BTreeSet<Fingerprint>>,
+    /// By their new names.
+    stamps: ReadFiles,
+}
+
+impl Renames {
+    /// Moves the `stamp` of `old` for the source with this `identity`.
+    fn add(&mut self, old: &str, new: String, stamp: &FileStamp, identity: Fingerprint) {
+        let sources = self.old_names.entry(old.to_owned()).or_default();
+        sources.insert(identity);
+
+        // Another source may have moved another stamp of the file. The shorter one is resumed.
+        let mut identities = BTreeSet::from([identity]);
+        match self.stamps.get(&new) {
+            Some(other) if other.digest == stamp.digest => identities.extend(other.identities()),
+            Some(other) if other.bytes > stamp.bytes => return,
+            _ => {}
+        }
+
+        let mut moved = stamp.clone();
+        moved.set_identities(identities);
+        self.stamps.insert(new, moved);
+    }
+
+    /// A source that has not found the file keeps the old stamp, in case the file returns to it.
+    fn apply(&self, files: &mut ReadFiles) {
+        for (name, moved) in &self.old_names {
+            let Some(stamp) = files.get_mut(name) else {
+                continue;
+            };
+
+            let others = stamp.identities().filter(|it| !moved.contains(it));
+            stamp.set_identities(others.collect());
+            if stamp.identity.is_none() {
+                files.remove(name);
+            }
+        }
+        files.extend(self.stamps.clone());
+    }
+
+    /// The stamp that has a name after the renames.
+    fn get<'a>(&'a self, files: &'a ReadFiles, name: &str) -> Option<&'a FileStamp> {
+        let unmoved = || {
+            files
+                .get(name)
+                .filter(|_| !self.old_names.contains_key(name))
+        };
+        self.stamps.get(name).or_else(unmoved)
+    }
+}
+
+type NamedStamps<'a> = Vec<(&'a str, &'a FileStamp)>;
+
+type ComparedFile<'a> = (DataFile, FileState<'a>);
 
 /// How a file relates to what earlier runs have read.
 enum FileState<'a> {
@@ -256,14 +314,13 @@ impl ReadBefore {
             compared.push((file, state));
         }
 
-        let mut renamed = self.find_renamed(spec, &compared)?;
+        self.follow_renames(spec, &mut compared, &rewrites)?;
         let mut listed = Vec::with_capacity(compared.len());
         for (file, state) in compared {
-            let content = match (renamed.remove(&file.name), state) {
-                (Some(content), _) => content,
-                (None, FileState::Unchanged) => Content::Old,
-                (None, FileState::Changed(stamp)) => self.classify_change(spec, &file, stamp)?,
-                (None, FileState::New) => Content::New,
+            let content = match state {
+                FileState::Unchanged => Content::Old,
+                FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
+                FileState::New => Content::New,
             };
             listed.push((file, content));
         }
@@ -378,16 +435,7 @@ impl ReadBefore {
         listed: &[(DataFile, Content)],
     ) -> Option<&str> {
         let names: BTreeSet<&str> = listed.iter().map(|(file, _)| &*file.name).collect();
-        let renamed = self.renamed();
-        let identities: BTreeSet<(Fingerprint, &String)> = names
-            .iter()
-            .filter_map(|name| self.files.get(*name).or_else(|| renamed.get(*name)))
-            .flat_map(|stamp| stamp.identities().map(|identity| (identity, &stamp.digest)))
-            .collect();
-        let is_renamed = |stamp: &FileStamp| {
-            let mut own = stamp.identities();
-            own.any(|identity| identities.contains(&(identity, &stamp.digest)))
-        };
+        let renames = lock(&self.renames);
 
         // The checkpoint also has the files of other sources.
         let pattern = spec.location.path.trim_start_matches("./");
@@ -399,17 +447,16 @@ impl ReadBefore {
 
         self.files
             .iter()
-            .filter(|(_, stamp)| stamp.records > 0 && !is_renamed(stamp))
+            .filter(|(name, stamp)| stamp.records > 0 && !renames.old_names.contains_key(*name))
             .map(|(name, _)| name.as_str())
             .filter(|name| !names.contains(name) && !Self::is_hidden(name))
             .filter(|name| is_of_source(name.trim_start_matches("./")))
             .max_by(|left, right| read_order(left, right))
     }
 
-    /// The files that an earlier run has read under another name. Call it after the sources were
-    /// opened.
-    pub fn renamed(&self) -> ReadFiles {
-        lock(&self.renamed).clone()
+    /// Whether a file was renamed since the last run. Call it after the sources were opened.
+    pub fn has_renames(&self) -> bool {
+        !lock(&self.renames).stamps.is_empty()
     }
 
     /// The stamp of a file that this run has read. `now` is its start, in milliseconds since 1970.
@@ -425,29 +472,26 @@ impl ReadBefore {
         };
 
         // The sources that have read the same content before need not have read it in this run.
-        let name = self.name(file);
-        let renamed = lock(&self.renamed);
-        let earlier = self.files.get(&name).into_iter().chain(renamed.get(&name));
+        let renames = lock(&self.renames);
+        let earlier = renames.get(&self.files, &self.name(file));
         let earlier = earlier.filter(|earlier| earlier.digest == file.digest);
 
         let mut identities = self.identities_of(&file.path);
-        identities.extend(earlier.flat_map(FileStamp::identities));
+        identities.extend(earlier.into_iter().flat_map(FileStamp::identities));
         stamp.set_identities(identities);
         stamp
     }
 
     /// The [`FileStamp::arrival`] of a listed file. One with a [`hidden_name`] counts as new.
     fn arrival(&self, path: &str) -> u64 {
-        let known = self.files.get(path).map(|stamp| stamp.arrival);
-        let renamed = || lock(&self.renamed).get(path).map(|stamp| stamp.arrival);
+        let renames = lock(&self.renames);
+        let known = renames.get(&self.files, path).map(|stamp| stamp.arrival);
         let next = || {
             let arrivals = self.files.values().map(|stamp| stamp.arrival);
             arrivals.max().map_or(0, |last| last.saturating_add(1))
         };
 
-        known
-            .or_else(renamed)
-            .unwrap_or_else(|| *self.next_arrival.get_or_init(next))
+        known.unwrap_or_else(|| *self.next_arrival.get_or_init(next))
     }
 
     /// How many of the files that this run has `read` have a new name, and records that an earlier
@@ -455,8 +499,9 @@ impl ReadBefore {
     pub fn count_copies(&self, read: &ReadFiles) -> usize {
         // There are usually far fewer new files than known ones.
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        let renames = lock(&self.renames);
         for (name, stamp) in read {
-            if stamp.records > 0 && !self.files.contains_key(name) {
+            if stamp.records > 0 && renames.get(&self.files, name).is_none() {
                 *counts.entry(&stamp.digest).or_default() += 1;
             }
         }
@@ -472,10 +517,12 @@ impl ReadBefore {
         old_records.get(source).cloned().unwrap_or_default()
     }
 
-    /// The files read so far, with confirmed ones restamped to `now`, so that later runs need not
-    /// compare their content again.
+    /// The files read so far, under their current names. Confirmed ones are restamped to `now`, so
+    /// that later runs need not compare their content again.
     pub fn confirmed_at(&self, now: u64) -> ReadFiles {
         let mut files = self.files.clone();
+        lock(&self.renames).apply(&mut files);
+
         for name in lock(&self.confirmed).iter() {
             if let Some(stamp) = files.get_mut(name) {
                 stamp.at = now;
@@ -499,71 +546,106 @@ impl ReadBefore {
         }
     }
 
-    /// The `files` that an earlier run has last read under a name that is gone, by path. They may
-    /// have grown since.
-    ///
-    /// The same content is not enough, because a producer may send it again as a new file.
-    fn find_renamed(
-        &self,
+    /// Corrects the states of the `files` that an earlier run has read under another name, and of
+    /// those that have taken their names, as after a log rotation.
+    fn follow_renames<'a>(
+        &'a self,
         spec: &SourceSpec<'_>,
-        files: &[(DataFile, FileState<'_>)],
-    ) -> Result<HashMap<Arc<str>, Content>, StorageError> {
-        let candidates: BTreeMap<Fingerprint, &(DataFile, FileState<'_>)> = files
-            .iter()
-            .filter(|(_, state)| !matches!(state, FileState::Unchanged))
-            .filter_map(|entry| Some((identity(spec, &entry.0)?, entry)))
-            .collect();
+        files: &mut [ComparedFile<'a>],
+        rewrites: &InputRewrites,
+    ) -> Result<(), StorageError> {
+        let mut states = HashMap::new();
+        let mut successors = HashSet::new();
 
         // Renaming a directory renames all of its files, so each lookup has to be cheap.
-        let paths = || files.iter().map(|(file, _)| &*file.name);
-        let names = LazyCell::new(|| HashSet::<&str>::from_iter(paths()));
-        let is_listed = |name: &str, stamp: &FileStamp| {
-            let has_hidden_name = |path: &str| hidden_name(path, &stamp.digest) == name;
-            names.contains(name) || Self::is_hidden(name) && paths().any(has_hidden_name)
+        let listed = || files.iter().map(|(file, _)| file);
+        let by_path = LazyCell::new(|| {
+            HashMap::<&str, &DataFile>::from_iter(listed().map(|file| (&*file.name, file)))
+        });
+        let named = |name: &str, stamp: &FileStamp| {
+            if Self::is_hidden(name) {
+                listed().find(|file| is_name_of(name, stamp, file))
+            } else {
+                by_path.get(name).copied()
+            }
         };
 
-        let mut earlier: Vec<(&DataFile, &FileStamp)> = Vec::new();
-        for (name, stamp) in &self.files {
-            let mut identities = stamp.identities();
-            let Some((identity, (file, state))) =
-                identities.find_map(|identity| candidates.get_key_value(&identity))
+        for (identity, ((file, state), mut stamps)) in self.stamps_by_identity(spec, files) {
+            // The other links to a file keep their stamps.
+            stamps.retain(|(name, stamp)| {
+                is_name_of(name, stamp, file)
+                    || named(name, stamp).is_none_or(|other| other.identity() != file.identity())
+            });
+            let newest = stamps.last().copied();
+            let Some((name, stamp)) = newest.filter(|(name, it)| !is_name_of(name, it, file))
             else {
                 continue;
             };
 
-            // A file that gets an earlier name back may have grown under the other one.
-            let is_newer = match state {
-                FileState::Changed(own) => {
-                    own.identities().any(|it| it == *identity)
-                        && own.bytes < stamp.bytes
-                        && own.at <= stamp.at
-                }
-                FileState::New | FileState::Unchanged => true,
+            // The rows of a file that reuses a name could replace those of the renamed one.
+            let successor = named(name, stamp);
+            let is_name_reused = successor.is_some() || !matches!(state, FileState::New);
+            if is_name_reused && self.is_grouped_by_name(spec)
+                || !still_has(file, stamp.bytes, &stamp.digest, rewrites)?
+            {
+                continue;
+            }
+
+            let mut renames = lock(&self.renames);
+            for (name, stamp) in stamps {
+                let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
+                renames.add(name, new_name, stamp, identity);
+            }
+
+            let state = if file.bytes == stamp.bytes {
+                FileState::Unchanged
+            } else {
+                FileState::Changed(stamp)
             };
-            if is_newer && !is_listed(name, stamp) {
-                earlier.push((file, stamp));
+            states.insert(Arc::clone(&file.name), state);
+            successors.extend(successor.map(|other| Arc::clone(&other.name)));
+        }
+
+        for (file, state) in files {
+            if let Some(corrected) = states.remove(&file.name) {
+                *state = corrected;
+            } else if successors.contains(&file.name) {
+                *state = FileState::New;
+            }
+        }
+        Ok(())
+    }
+
+    /// The stamps that have the identity of a new, changed or touched file, with the newest last.
+    ///
+    /// The same content is not enough, because a producer may send it again as a new file.
+    fn stamps_by_identity<'a, 'f>(
+        &'a self,
+        spec: &SourceSpec<'_>,
+        files: &'f [ComparedFile<'a>],
+    ) -> BTreeMap<Fingerprint, (&'f ComparedFile<'a>, NamedStamps<'a>)> {
+        let confirmed = lock(&self.confirmed);
+        let touched = files.iter().filter(|it| confirmed.contains(&*it.0.name));
+        let changed = files
+            .iter()
+            .filter(|(_, state)| !matches!(state, FileState::Unchanged));
+        let mut found: BTreeMap<Fingerprint, (&ComparedFile<'_>, Vec<_>)> = touched
+            .chain(changed)
+            .filter_map(|entry| Some((identity(spec, &entry.0)?, (entry, Vec::new()))))
+            .collect();
+
+        for (name, stamp) in &self.files {
+            for identity in stamp.identities() {
+                if let Some((_, stamps)) = found.get_mut(&identity) {
+                    stamps.push((name.as_str(), stamp));
+                }
             }
         }
 
-        // Each earlier name keeps its stamp, so the longest one has all the records that were read.
-        earlier.sort_by_key(|(_, stamp)| Reverse(stamp.bytes));
-        let mut renamed = HashMap::new();
-        for (file, stamp) in earlier {
-            let content = if renamed.contains_key(&file.name) {
-                continue;
-            } else if content_digest(file)? == stamp.digest {
-                Content::Old
-            } else if stamp.records > 0 && self.can_resume(spec, file, stamp)? {
-                Content::NewAfter(stamp.records)
-            } else {
-                continue;
-            };
-
-            let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
-            lock(&self.renamed).insert(new_name, stamp.clone());
-            renamed.insert(Arc::clone(&file.name), content);
+        for ((file, _), stamps) in found.values_mut() {
+            stamps.sort_by_key(|(name, it)| (it.at, it.bytes, is_name_of(name, it, file)));
         }
-        Ok(renamed)
+        found
     }
 
     /// Looks for both forms of the file's name, because labels may have changed since it was read.
@@ -625,15 +707,9 @@ impl ReadBefore {
         Ok(is_same)
     }
 
-    /// Whether a run may read only the records after those of `stamp`.
-    fn can_resume(
-        &self,
-        spec: &SourceSpec<'_>,
-        file: &DataFile,
-        stamp: &FileStamp,
-    ) -> Result<bool, StorageError> {
-        let is_divisible = !self.groups_by_file || spec.location.shape.filename.is_none();
-        Ok(is_divisible && has_only_grown(spec, file, stamp)?)
+    /// See [`Self::groups_by_file`].
+    fn is_grouped_by_name(&self, spec: &SourceSpec<'_>) -> bool {
+        self.groups_by_file && spec.location.shape.filename.is_some()
     }
 
     /// Decides which records of a changed file are new.
@@ -645,7 +721,9 @@ impl ReadBefore {
     ) -> Result<Content, StorageError> {
         match &self.on_rewrite {
             _ if stamp.records == 0 => Ok(Content::New),
-            _ if self.can_resume(spec, file, stamp)? => Ok(Content::NewAfter(stamp.records)),
+            _ if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? => {
+                Ok(Content::NewAfter(stamp.records))
+            }
             RewritePolicy::Reread => Ok(Content::Rewritten),
             RewritePolicy::Skip => Ok(Content::NewAfter(u64::MAX)),
             RewritePolicy::Reject { scenario } => {
@@ -669,6 +747,12 @@ impl ReadBefore {
 /// The value for [`FileStamp::identity`].
 fn identity(spec: &SourceSpec<'_>, file: &DataFile) -> Option<Fingerprint> {
     Some(Fingerprint::of([&spec.location.path, &file.identity()?]))
+}
+
+/// Whether a stamp is stored under the path of `file`, in either form.
+fn is_name_of(name: &str, stamp: &FileStamp, file: &DataFile) -> bool {
+    name == &*file.name
+        || ReadBefore::is_hidden(name) && name == hidden_name(&file.name, &stamp.digest)
 }
 
 /// The order in which a source lists its files: objects by key, and local files by path component.

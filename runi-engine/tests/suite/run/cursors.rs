@@ -469,6 +469,53 @@ fn a_file_that_grows_under_changing_names_delivers_each_record_once() {
 }
 
 #[test]
+fn a_rotated_log_delivers_each_record_once() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "0,,1\n");
+    let metadata = fixture.path("in/a.csv").metadata().unwrap();
+    if metadata.created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    for round in 1..=4 {
+        let mut options = std::fs::File::options();
+        let mut log = options.append(true).open(fixture.path("in/a.csv")).unwrap();
+        writeln!(log, "{},,1", 2 * round - 1).unwrap();
+
+        // From the third round on, this deletes the oldest file.
+        for (old, new) in [("in/a1.csv", "in/a2.csv"), ("in/a.csv", "in/a1.csv")] {
+            if fixture.path(old).exists() {
+                std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+            }
+        }
+        if round % 2 == 0 {
+            fixture.run(1);
+        }
+
+        let record = load(&fixture, &format!("{},,1\n", 2 * round));
+        assert_eq!(stored(&fixture, "id"), Vec::from_iter(0..=2 * round));
+        assert_eq!(record.notices, [""; 0]);
+    }
+}
+
+#[test]
+fn a_renamed_file_is_not_resumed_from_an_outdated_stamp() {
+    let fixture = fixture(KEY, "since=last", "merge");
+    let rename = |old, new| std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+    let overwrite = |text: &str| std::fs::write(fixture.path("in/b.csv"), text).unwrap();
+    load(&fixture, "1,,1\n");
+    rename("in/a.csv", "in/b.csv");
+    fixture.run(1);
+    overwrite("id,at,v\n1,,2\n");
+    fixture.run(1);
+
+    overwrite("id,at,v\n1,,1\n2,,1\n");
+    rename("in/b.csv", "in/c.csv");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "v"), [1, 1]);
+}
+
+#[test]
 fn a_reread_by_one_source_does_not_make_another_one_forget_a_file() {
     let fixture = fixture(KEY, "since=last", "merge");
     fixture.write(
@@ -521,6 +568,20 @@ fn each_source_recognizes_the_renamed_files_that_it_has_read() {
         fixture.run(1);
         assert_eq!(stored(&fixture, "id"), expected, "{new}");
     }
+
+    let metadata = fixture.path("in/a3.csv").metadata().unwrap();
+    if metadata.created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    // The file grows while only one of the sources reads it.
+    std::fs::rename(fixture.path("in/a3.csv"), fixture.path("in/c.csv")).unwrap();
+    fixture.run(1);
+    std::fs::write(fixture.path("in/c.csv"), "id,at,v\n2,,1\n3,,1\n").unwrap();
+    fixture.run(1);
+    std::fs::rename(fixture.path("in/c.csv"), fixture.path("in/a4.csv")).unwrap();
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3, 10, 20, 30]);
 }
 
 #[test]
