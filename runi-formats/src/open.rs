@@ -1,6 +1,7 @@
 //! Selects the reader for the format of a source.
 
 use crate::sheet;
+use crate::text::open_decompressed;
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
 use runi_model::ir::StorageFormat;
@@ -27,7 +28,9 @@ pub fn open_files(
 
     let files = match (spec.snapshot, spec.read_before) {
         (Some(snapshot), _) => snapshot.select(spec.name, files)?,
-        (None, Some(before)) => before.new_files(spec, files)?,
+        (None, Some(before)) => {
+            before.new_files(spec, files, |file| open_decompressed(spec.name, file))?
+        }
         (None, None) => files,
     };
     // An executor needs the same kind of reader as the driver, even if that has pruned all files.

@@ -25,7 +25,8 @@ use runi_io::dataset::StoredCheckpoint;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::sink::{CheckpointChange, NO_CHECKPOINT};
 use runi_io::source::{
-    ColumnComparison, ReadBefore, ReadFiles, ReadOptions, RewritePolicy, SourceSpec, TableVersion,
+    ColumnComparison, FileStamp, ReadBefore, ReadFiles, ReadOptions, RewritePolicy, SourceSpec,
+    TableVersion, add_files,
 };
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::quoted_list;
@@ -392,6 +393,11 @@ impl ResumePoint {
         }
 
         let digests: BTreeSet<&String> = added.files.values().map(|stamp| &stamp.digest).collect();
+        let identities: BTreeSet<_> = added
+            .files
+            .values()
+            .flat_map(FileStamp::identities)
+            .collect();
         let is_expected = |name: &str| {
             pipeline.sources().any(|(_, source)| {
                 let prefix = literal_prefix(&source.location.path).trim_start_matches("./");
@@ -404,6 +410,7 @@ impl ResumePoint {
             stamp.records > 0
                 && !added.files.contains_key(*name)
                 && !digests.contains(&stamp.digest)
+                && !stamp.identities().any(|it| identities.contains(&it))
                 && is_expected(name)
         });
         let Some((first, _)) = gone.next() else {
@@ -744,7 +751,7 @@ fn discarded_progress(datasets: &Datasets) -> (ReadFiles, u64) {
         batches = checkpoint.number.saturating_add(1).max(batches);
         if discarded.has_rows {
             files.extend(checkpoint.before.files);
-            files.extend(checkpoint.added.files);
+            add_files(&mut files, checkpoint.added.files);
         }
     }
     (files, batches)

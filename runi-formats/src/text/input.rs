@@ -64,6 +64,7 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
         io::ErrorKind::UnexpectedEof => {
             format!("is truncated: it ends in the middle of its {compression} data")
         }
+        _ if system_cause(&error).is_some() => return error,
         _ => {
             let text = error.to_string();
             let is_packed = !text.contains("Unknown frame descriptor");
@@ -85,7 +86,15 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
 /// [`io::ErrorKind::InvalidData`].
 pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, StorageError> {
     let file = DataFile::at(path, Compression::Auto)?;
-    let input = TextInput::open(&file.name, &file, &Arc::default())?;
+    open_decompressed(&file.name, &file)
+}
+
+/// Like [`decompressed`], for a file of a source.
+pub(crate) fn open_decompressed(
+    source: &str,
+    file: &DataFile,
+) -> Result<Box<dyn Read>, StorageError> {
+    let input = TextInput::open(&source.into(), file, &Arc::default())?;
     Ok(Box::new(input.decoder))
 }
 

@@ -11,6 +11,7 @@ mod splits;
 
 pub use frame::RecordSpan;
 pub(crate) use frame::{Framing, Quoting};
+pub(crate) use input::open_decompressed;
 #[cfg(feature = "xlsx")]
 pub(crate) use input::read_decompressed;
 pub use input::{decompressed, open_converted};

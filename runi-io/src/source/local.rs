@@ -127,8 +127,13 @@ impl Blob for LocalFile {
         // Some network file systems report the epoch instead of no birth time.
         let created = self.created.filter(|time| *time > SystemTime::UNIX_EPOCH);
         let time = created.or(self.version.modified)?;
-        let time = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        Some(format!("{inode} {}", time.as_nanos()))
+        let time = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos();
+        if created.is_some() {
+            return Some(format!("{inode} {time}"));
+        }
+
+        // Files from an archive often share a modification time.
+        Some(format!("{inode} {time} {}", self.version.bytes))
     }
 
     fn racy_for(&self) -> Duration {

@@ -42,7 +42,7 @@ pub use log::{LogConnection, LogSource, PartitionOffsets, RecordStamp};
 pub use names::NameIndex;
 pub use read_before::{
     FileStamp, LaterFiles, OldPrefix, OrderedSinks, RankingFields, ReadBefore, ReadFiles,
-    RewritePolicy, TableVersion, content_digest, still_has,
+    RewritePolicy, TableVersion, add_files, content_digest, still_has,
 };
 pub use splits::{SnapshotFile, SourceSnapshot, SourceSplit, SplitReader, SplitRows};
 pub use status::{CommitHorizon, CursorColumn, SourceIdentity, SourceStatus};

@@ -7,6 +7,7 @@ use crate::digests::digest;
 use crate::error::{ErrorCategory, StorageError};
 use crate::redaction::SourcePrivacy;
 use crate::rewrites::InputRewrites;
+use crate::system_cause;
 use runi_model::diagnostics::run::FILE_REWRITTEN;
 use runi_model::glob::{is_glob, matcher};
 use runi_model::ir::{Compression, CsvDialect, StorageFormat};
@@ -16,13 +17,21 @@ use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::io::{self, BufRead, BufReader, Read as _};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
 const HIDDEN_PREFIX: &str = "blake3:";
+
+/// Why a file could duplicate rows, and the first remedies. See [`RewritePolicy::Reject`].
+const REWRITTEN: &str = "has changed since its rows were appended, so they could be added twice; \
+    if it was rotated by renaming, give all files rotated since the last run a name that the source \
+    matches; otherwise, restore it and put new rows in a separate file";
+const COMPRESSED_COPY: &str = "is a compressed copy of a file whose rows were appended, so they \
+    would be added twice; decompress it to load only its further rows, move it out of the \
+    source if it has none";
 
 /// Files by [`ReadBefore::name`], each as the last run has read it.
 pub type ReadFiles = BTreeMap<String, FileStamp>;
@@ -46,10 +55,24 @@ pub struct FileStamp {
     /// The same for each other source that has read the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_identities: Vec<Fingerprint>,
+    /// The hidden names of the file's earlier contents, which [`add_files`] removes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub supersedes: Vec<String>,
+}
+
+/// Adds the files of a run to those of the earlier runs, so that each path keeps one stamp.
+pub fn add_files(files: &mut ReadFiles, added: ReadFiles) {
+    for (name, mut stamp) in added {
+        for outdated in std::mem::take(&mut stamp.supersedes) {
+            files.remove(&outdated);
+        }
+        files.insert(name, stamp);
+    }
 }
 
 impl FileStamp {
-    fn identities(&self) -> impl Iterator<Item = Fingerprint> {
+    /// What identifies the file for each source that has read it, whatever its name.
+    pub fn identities(&self) -> impl Iterator<Item = Fingerprint> {
         self.identity.iter().chain(&self.other_identities).copied()
     }
 
@@ -151,7 +174,10 @@ pub struct ReadBefore {
     /// The workspace.
     root: PathBuf,
     /// The files that looked newer than the run that read them, but whose content is unchanged.
-    confirmed: Mutex<BTreeSet<String>>,
+    /// Maps their paths to the names of their stamps.
+    confirmed: Mutex<HashMap<Arc<str>, String>>,
+    /// The [`FileStamp::supersedes`] of each changed file, by path.
+    outdated: Mutex<HashMap<Arc<str>, Vec<String>>>,
     /// The files of the batch that the run replaces. A file is removed from here when the run finds
     /// that it still has its rows.
     replaced: Mutex<ReadFiles>,
@@ -175,6 +201,8 @@ struct Renames {
     old_names: BTreeMap<String, BTreeSet<Fingerprint>>,
     /// By their new names.
     stamps: ReadFiles,
+    /// The hidden names of the stamps that were at the new paths before.
+    displaced: Vec<String>,
 }
 
 impl Renames {
@@ -208,6 +236,10 @@ impl Renames {
             if stamp.identity.is_none() {
                 files.remove(name);
             }
+        }
+
+        for name in &self.displaced {
+            files.remove(name);
         }
         files.extend(self.stamps.clone());
     }
@@ -289,7 +321,7 @@ impl ReadBefore {
     }
 
     /// Filters out the files that an earlier run has read in their current state, except for the
-    /// [`LaterFiles`] that are read again.
+    /// [`LaterFiles`] that are read again. `decompress` opens a compressed file.
     ///
     /// # Errors
     /// If a file cannot be read, or [`ReadBefore::on_rewrite`] rejects it.
@@ -297,6 +329,7 @@ impl ReadBefore {
         &self,
         spec: &SourceSpec<'_>,
         files: Vec<DataFile>,
+        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
     ) -> Result<Vec<DataFile>, StorageError> {
         // Load the rewrites after listing, because an erasure may have just changed one of the
         // files.
@@ -315,11 +348,21 @@ impl ReadBefore {
         }
 
         self.follow_renames(spec, &mut compared, &rewrites)?;
+        let uncompressed = LazyCell::new(|| UncompressedContents::of(spec, &self.files));
+        let appends = !matches!(self.on_rewrite, RewritePolicy::Reread);
+
         let mut listed = Vec::with_capacity(compared.len());
         for (file, state) in compared {
             let content = match state {
                 FileState::Unchanged => Content::Old,
                 FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
+                FileState::New
+                    if appends
+                        && file.compression != Compression::None
+                        && uncompressed.has_prefix_of(spec, &file, &decompress)? =>
+                {
+                    self.apply_rewrite_policy(spec, &file, COMPRESSED_COPY)?
+                }
                 FileState::New => Content::New,
             };
             listed.push((file, content));
@@ -335,7 +378,7 @@ impl ReadBefore {
                 Content::NewAfter(records) => Some(records),
                 Content::Old if is_redelivered => Some(u64::MAX),
                 Content::Old => {
-                    if lock(&self.confirmed).contains(&*file.name) {
+                    if lock(&self.confirmed).contains_key(&file.name) {
                         self.record_identity(spec, &file);
                     }
                     continue;
@@ -461,6 +504,7 @@ impl ReadBefore {
 
     /// The stamp of a file that this run has read. `now` is its start, in milliseconds since 1970.
     pub fn stamp(&self, file: &FileRecord, now: u64) -> FileStamp {
+        let outdated = lock(&self.outdated).get(file.path.as_str()).cloned();
         let mut stamp = FileStamp {
             bytes: file.bytes,
             digest: file.digest.clone(),
@@ -469,6 +513,7 @@ impl ReadBefore {
             arrival: self.arrival(&file.path),
             identity: None,
             other_identities: Vec::new(),
+            supersedes: outdated.unwrap_or_default(),
         };
 
         // The sources that have read the same content before need not have read it in this run.
@@ -523,10 +568,10 @@ impl ReadBefore {
         let mut files = self.files.clone();
         lock(&self.renames).apply(&mut files);
 
-        for name in lock(&self.confirmed).iter() {
+        for (path, name) in lock(&self.confirmed).iter() {
             if let Some(stamp) = files.get_mut(name) {
                 stamp.at = now;
-                stamp.set_identities(self.identities_of(name));
+                stamp.set_identities(self.identities_of(path));
             }
         }
         files
@@ -585,19 +630,13 @@ impl ReadBefore {
             // The rows of a file that reuses a name could replace those of the renamed one.
             let successor = named(name, stamp);
             let is_name_reused = successor.is_some() || !matches!(state, FileState::New);
-            if is_name_reused && self.is_grouped_by_name(spec)
-                || !still_has(file, stamp.bytes, &stamp.digest, rewrites)?
-            {
+            if is_name_reused && self.is_grouped_by_name(spec) {
                 continue;
             }
 
-            let mut renames = lock(&self.renames);
-            for (name, stamp) in stamps {
-                let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
-                renames.add(name, new_name, stamp, identity);
-            }
+            self.move_stamps(spec, file, stamps, identity);
 
-            let state = if file.bytes == stamp.bytes {
+            let state = if has_content(file, stamp, rewrites)? {
                 FileState::Unchanged
             } else {
                 FileState::Changed(stamp)
@@ -616,6 +655,28 @@ impl ReadBefore {
         Ok(())
     }
 
+    /// Gives a renamed `file` the `stamps` that it had under other names.
+    fn move_stamps(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        stamps: NamedStamps<'_>,
+        identity: Fingerprint,
+    ) {
+        let mut renames = lock(&self.renames);
+        let mut outdated = lock(&self.outdated);
+        let outdated = outdated.entry(Arc::clone(&file.name)).or_default();
+        renames.displaced.append(outdated);
+
+        for (name, stamp) in stamps {
+            let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
+            if Self::is_hidden(&new_name) {
+                outdated.push(new_name.clone());
+            }
+            renames.add(name, new_name, stamp, identity);
+        }
+    }
+
     /// The stamps that have the identity of a new, changed or touched file, with the newest last.
     ///
     /// The same content is not enough, because a producer may send it again as a new file.
@@ -625,7 +686,7 @@ impl ReadBefore {
         files: &'f [ComparedFile<'a>],
     ) -> BTreeMap<Fingerprint, (&'f ComparedFile<'a>, NamedStamps<'a>)> {
         let confirmed = lock(&self.confirmed);
-        let touched = files.iter().filter(|it| confirmed.contains(&*it.0.name));
+        let touched = files.iter().filter(|it| confirmed.contains_key(&it.0.name));
         let changed = files
             .iter()
             .filter(|(_, state)| !matches!(state, FileState::Unchanged));
@@ -666,19 +727,30 @@ impl ReadBefore {
             .range(HIDDEN_PREFIX.to_owned()..)
             .take_while(|(name, _)| name.starts_with(HIDDEN_PREFIX))
             .peekable();
-        if hidden.peek().is_some()
-            && rewrites
-                .history(&content_digest(file)?)
-                .any(|content| self.files.contains_key(&hidden_name(&file.name, content)))
-        {
-            return Ok(FileState::Unchanged);
+        if hidden.peek().is_none() {
+            return Ok(by_path.map_or(FileState::New, FileState::Changed));
         }
 
-        let latest = hidden
+        for content in rewrites.history(&content_digest(file)?) {
+            let name = hidden_name(&file.name, content);
+            if let Some(stamp) = self.files.get(&name) {
+                if !is_older(file, stamp) {
+                    self.confirm(file, name, stamp);
+                }
+                return Ok(FileState::Unchanged);
+            }
+        }
+
+        let outdated: Vec<_> = hidden
             .filter(|(name, stamp)| **name == hidden_name(&file.name, &stamp.digest))
-            .map(|(_, stamp)| stamp)
-            .chain(by_path)
-            .max_by_key(|stamp| stamp.at);
+            .collect();
+        if !outdated.is_empty() {
+            let names = outdated.iter().map(|(name, _)| (*name).clone()).collect();
+            lock(&self.outdated).insert(Arc::clone(&file.name), names);
+        }
+
+        let stamps = outdated.into_iter().map(|(_, stamp)| stamp).chain(by_path);
+        let latest = stamps.max_by_key(|stamp| stamp.at);
         Ok(latest.map_or(FileState::New, FileState::Changed))
     }
 
@@ -689,22 +761,22 @@ impl ReadBefore {
         stamp: &FileStamp,
         rewrites: &InputRewrites,
     ) -> Result<bool, StorageError> {
-        let has_same_size = stamp.bytes == file.bytes;
-        if !has_same_size && !rewrites.has_changed(&stamp.digest) {
-            return Ok(false);
-        }
-        let is_older = |changed: SystemTime| changed < time(stamp.at);
-        if has_same_size && file.changed_at().is_some_and(is_older) {
+        if stamp.bytes == file.bytes && is_older(file, stamp) {
             return Ok(true);
         }
 
-        let is_same = rewrites
-            .history(&content_digest(file)?)
-            .any(|content| *content == stamp.digest);
-        if is_same && has_same_size {
-            lock(&self.confirmed).insert(file.name.to_string());
+        let is_same = has_content(file, stamp, rewrites)?;
+        if is_same {
+            self.confirm(file, file.name.to_string(), stamp);
         }
         Ok(is_same)
+    }
+
+    /// Records that a file looks newer than its `stamp`, but has the same content.
+    fn confirm(&self, file: &DataFile, name: String, stamp: &FileStamp) {
+        if stamp.bytes == file.bytes {
+            lock(&self.confirmed).insert(Arc::clone(&file.name), name);
+        }
     }
 
     /// See [`Self::groups_by_file`].
@@ -719,11 +791,24 @@ impl ReadBefore {
         file: &DataFile,
         stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
+        if stamp.records == 0 {
+            Ok(Content::New)
+        } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
+            Ok(Content::NewAfter(stamp.records))
+        } else {
+            self.apply_rewrite_policy(spec, file, REWRITTEN)
+        }
+    }
+
+    /// Applies [`Self::on_rewrite`] to a file whose records may have been read before. `problem`
+    /// follows its path in the error.
+    fn apply_rewrite_policy(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        problem: &str,
+    ) -> Result<Content, StorageError> {
         match &self.on_rewrite {
-            _ if stamp.records == 0 => Ok(Content::New),
-            _ if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? => {
-                Ok(Content::NewAfter(stamp.records))
-            }
             RewritePolicy::Reread => Ok(Content::Rewritten),
             RewritePolicy::Skip => Ok(Content::NewAfter(u64::MAX)),
             RewritePolicy::Reject { scenario } => {
@@ -732,15 +817,67 @@ impl ReadBefore {
                     code: FILE_REWRITTEN.id,
                     category: ErrorCategory::Data,
                     message: format!(
-                        "source `{}`: `{path}` has changed since its rows were appended, so they \
-                         could be added twice; restore it and give new rows a file of their own, \
-                         reload everything with `runi run {scenario} --full-refresh`, or skip its \
-                         current content with `runi run {scenario} --accept-gaps`",
+                        "source `{}`: `{path}` {problem}, replace all rows with those of the \
+                         current files with `runi run {scenario} --full-refresh`, or never load \
+                         its current content with `runi run {scenario} --accept-gaps`",
                         spec.name
                     ),
                 })
             }
         }
+    }
+}
+
+/// The contents of the uncompressed files that earlier runs have read, to recognize them after
+/// `gzip` or a log rotation has compressed them.
+struct UncompressedContents<'a> {
+    /// By size in bytes.
+    digests: BTreeMap<u64, HashSet<&'a str>>,
+}
+
+impl<'a> UncompressedContents<'a> {
+    /// Includes all files with a [`hidden_name`], because their extension is unknown.
+    fn of(spec: &SourceSpec<'_>, files: &'a ReadFiles) -> Self {
+        let compression = spec.compression();
+        let mut digests: BTreeMap<u64, HashSet<&str>> = BTreeMap::new();
+        for (name, stamp) in files {
+            if stamp.records > 0 && compression.resolve(name) == Compression::None {
+                let of_size = digests.entry(stamp.bytes).or_default();
+                of_size.insert(&stamp.digest);
+            }
+        }
+        Self { digests }
+    }
+
+    /// Whether a compressed file starts with one of the contents.
+    fn has_prefix_of(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
+    ) -> Result<bool, StorageError> {
+        if self.digests.is_empty() {
+            return Ok(false);
+        }
+
+        let mut reader = BufReader::new(decompress(file)?);
+        let mut hasher = blake3::Hasher::new();
+        for (&bytes, digests) in &self.digests {
+            let rest = bytes - hasher.count();
+            let read = io::copy(&mut reader.by_ref().take(rest), &mut hasher).map_err(|error| {
+                match system_cause(&error) {
+                    Some(_) => StorageError::io("read", &*file.name)(error),
+                    None => spec.bad_input(&file.name, error.to_string()),
+                }
+            })?;
+            if read < rest {
+                break;
+            }
+            if digests.contains(digest(hasher.finalize()).as_str()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -812,6 +949,26 @@ fn is_record_boundary(
 
     let next = bytes.next().transpose()?;
     Ok(!is_quoted && (last == Some(b'\n') || matches!(next, Some(b'\r' | b'\n'))))
+}
+
+/// Whether a file was last changed before the run that has recorded `stamp`.
+fn is_older(file: &DataFile, stamp: &FileStamp) -> bool {
+    file.changed_at()
+        .is_some_and(|changed| changed < time(stamp.at))
+}
+
+/// Whether a file has exactly the content of `stamp`, apart from what an erasure has changed.
+fn has_content(
+    file: &DataFile,
+    stamp: &FileStamp,
+    rewrites: &InputRewrites,
+) -> Result<bool, StorageError> {
+    if file.bytes != stamp.bytes && !rewrites.has_changed(&stamp.digest) {
+        return Ok(false);
+    }
+
+    let current = content_digest(file)?;
+    Ok(rewrites.history(&current).any(|it| *it == stamp.digest))
 }
 
 /// Whether a file still contains the rows that it had at this size and digest. It may have grown,

@@ -36,7 +36,7 @@ pub(super) use source::{IncrementalSource, OTHER_PARTS, SourceCheckpoint, Source
 
 use arrow::array::BooleanBufferBuilder;
 use arrow::buffer::BooleanBuffer;
-use runi_io::source::ReadFiles;
+use runi_io::source::{ReadFiles, add_files};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub(super) struct ReadInputs {
 impl ReadInputs {
     /// Adds what a later run has read.
     pub(super) fn extend(&mut self, later: Self) {
-        self.files.extend(later.files);
+        add_files(&mut self.files, later.files);
         self.sources.extend(later.sources);
     }
 }

@@ -499,6 +499,104 @@ fn a_rotated_log_delivers_each_record_once() {
 }
 
 #[test]
+fn a_backup_does_not_make_a_corrected_file_new() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n2,,1\n");
+
+    std::fs::copy(fixture.path("in/a.csv"), fixture.path("in/backup.csv")).unwrap();
+    assert_fails(&fixture, "1,,1\n2,,5\n", "E0848");
+}
+
+#[test]
+fn a_file_that_is_compressed_after_it_was_appended_is_not_appended_again() {
+    let fixture = fixture("", "since=last", "append");
+    fixture.replace("features/load.dsl", "in/*.csv", "in");
+    let compress = |path: &str, rows: &str| {
+        let text = format!("id,at,v\n{rows}");
+        fixture.write(path, zstd::encode_all(text.as_bytes(), 0).unwrap());
+    };
+    load(&fixture, "1,,1\n");
+
+    compress("in/b.csv.zst", "2,,1\n");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+
+    std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
+    for rows in ["1,,1\n3,,1\n", "1,,1\n"] {
+        compress("in/old.csv.zst", rows);
+        let message = ["E0848", "`in/old.csv.zst` is a compressed copy"];
+        fixture.run_all().fails().errors_contain(&message);
+    }
+
+    fixture.request().accept_gaps().run().succeeds();
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+}
+
+#[test]
+fn a_reverted_file_with_a_sensitive_path_is_merged_again() {
+    let fixture = fixture("", "since=last", "merge");
+    fixture.replace("features/load.dsl", "in/*.csv", "in/email=*/*.csv");
+    fixture.write(
+        CONTRACT,
+        "Contract: Item\n  @key(id)\n  id int64 @required\n  v int64\n  \
+         email string @pii(email) @mask(hash)\n",
+    );
+
+    for value in [1, 2, 1, 2, 3, 1] {
+        fixture.write("in/email=ann/a.csv", format!("id,v\n1,{value}\n"));
+        fixture.run(1);
+        assert_eq!(stored(&fixture, "v"), [value]);
+    }
+    assert!(fixture.run(1).outputs.is_empty());
+
+    // An older file that takes the name of a newer one does not count as reverted.
+    let [older, newer] = ["in/email=ann/a.csv", "in/email=ann/b.csv"];
+    fixture.write(newer, "id,v\n1,5\n");
+    fixture.run(1);
+    std::fs::rename(fixture.path(older), fixture.path(newer)).unwrap();
+    fixture.run(1);
+    fixture.write("in/email=ann/c.csv", "id,v\n2,7\n");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "v"), [5, 7]);
+    assert!(!checkpoints(&fixture).contains("email=ann"));
+}
+
+#[test]
+fn a_rotated_log_that_leaves_the_source_fails_until_it_is_moved_back() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n");
+    write(&fixture, "1,,1\n2,,1\n");
+    let rename = |old, new| std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+
+    rename("in/a.csv", "in/a.csv.1");
+    assert_fails(&fixture, "3,,1\n", "E0848");
+
+    rename("in/a.csv.1", "in/a1.csv");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3]);
+}
+
+#[test]
+fn a_rename_does_not_hide_a_rewrite() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n2,,1\n");
+    let metadata = fixture.path("in/a.csv").metadata().unwrap();
+    if metadata.created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    std::fs::write(fixture.path("in/a.csv"), "id,at,v\n1,,1\n3,,1\n").unwrap();
+    std::fs::rename(fixture.path("in/a.csv"), fixture.path("in/b.csv")).unwrap();
+    let message = ["E0848", "`in/b.csv`"];
+    fixture.run_all().fails().errors_contain(&message);
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+
+    fixture.request().full_refresh().run().succeeds();
+    assert_eq!(stored(&fixture, "id"), [1, 3]);
+}
+
+#[test]
 fn a_renamed_file_is_not_resumed_from_an_outdated_stamp() {
     let fixture = fixture(KEY, "since=last", "merge");
     let rename = |old, new| std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
