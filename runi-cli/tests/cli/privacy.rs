@@ -174,7 +174,9 @@ fn a_workspace_without_sensitive_fields_has_an_empty_report() {
 fn assert_silent(space: &Space, code: i32) {
     let done = space.runi(&["run", "-v"]).exits(code);
     let log = space.text(".runi/runs/log.jsonl");
-    for value in ["Xanthe", "Bo,", "1988", "9999", "1961", "s old)"] {
+
+    // A year alone also occurs in digests and durations.
+    for value in ["Xanthe", "Bo,", "1988-02", "9999-12", "1961-07", "s old)"] {
         for (location, text) in [
             ("stdout", &done.stdout),
             ("stderr", &done.stderr),
