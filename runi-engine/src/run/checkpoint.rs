@@ -720,6 +720,11 @@ impl ResumePoint {
             added.files.insert(self.read.name(input), stamp);
         }
 
+        for path in self.read.skipped_files() {
+            let notice = format!("the current content of `{path}` was skipped");
+            record.notices.push(notice);
+        }
+
         let copies = self.read.count_copies(&added.files);
         if copies > 0 && SinkKinds::of(pipeline).appends {
             record.notices.push(format!(

@@ -190,6 +190,8 @@ pub struct ReadBefore {
     /// The [`FileStamp::identities`] of each file that this run reads or confirms, by path.
     identities: Mutex<HashMap<Arc<str>, BTreeSet<Fingerprint>>>,
     renames: Mutex<Renames>,
+    /// See [`ReadBefore::skipped_files`], by the actual path.
+    skipped: Mutex<BTreeMap<Arc<str>, String>>,
     /// See [`ReadBefore::is_feed`].
     feeds: Mutex<BTreeSet<String>>,
 }
@@ -264,6 +266,17 @@ enum FileState<'a> {
     New,
     Unchanged,
     Changed(&'a FileStamp),
+}
+
+impl FileState<'_> {
+    /// Whether no record was read from the file yet.
+    fn is_unread(&self) -> bool {
+        match self {
+            Self::New => true,
+            Self::Unchanged => false,
+            Self::Changed(stamp) => stamp.records == 0,
+        }
+    }
 }
 
 /// Which records of a listed file are new.
@@ -348,22 +361,15 @@ impl ReadBefore {
         }
 
         self.follow_renames(spec, &mut compared, &rewrites)?;
-        let uncompressed = LazyCell::new(|| UncompressedContents::of(spec, &self.files));
-        let appends = !matches!(self.on_rewrite, RewritePolicy::Reread);
+        let mut copies = self.classify_copies(spec, &compared, decompress)?;
 
         let mut listed = Vec::with_capacity(compared.len());
         for (file, state) in compared {
-            let content = match state {
-                FileState::Unchanged => Content::Old,
-                FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
-                FileState::New
-                    if appends
-                        && file.compression != Compression::None
-                        && uncompressed.has_prefix_of(spec, &file, &decompress)? =>
-                {
-                    self.apply_rewrite_policy(spec, &file, COMPRESSED_COPY)?
-                }
-                FileState::New => Content::New,
+            let content = match (copies.remove(&file.name), state) {
+                (Some(content), _) => content,
+                (None, FileState::Unchanged) => Content::Old,
+                (None, FileState::Changed(stamp)) => self.classify_change(spec, &file, stamp)?,
+                (None, FileState::New) => Content::New,
             };
             listed.push((file, content));
         }
@@ -497,6 +503,12 @@ impl ReadBefore {
             .max_by(|left, right| read_order(left, right))
     }
 
+    /// The paths that [`RewritePolicy::Skip`] has applied to, without sensitive values. Call it after
+    /// the sources were opened.
+    pub fn skipped_files(&self) -> Vec<String> {
+        lock(&self.skipped).values().cloned().collect()
+    }
+
     /// Whether a file was renamed since the last run. Call it after the sources were opened.
     pub fn has_renames(&self) -> bool {
         !lock(&self.renames).stamps.is_empty()
@@ -540,13 +552,17 @@ impl ReadBefore {
     }
 
     /// How many of the files that this run has `read` have a new name, and records that an earlier
-    /// run has read under another one.
+    /// run has read under another one. Skipped files do not count.
     pub fn count_copies(&self, read: &ReadFiles) -> usize {
         // There are usually far fewer new files than known ones.
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         let renames = lock(&self.renames);
+        let skipped = lock(&self.skipped);
         for (name, stamp) in read {
-            if stamp.records > 0 && renames.get(&self.files, name).is_none() {
+            if stamp.records > 0
+                && renames.get(&self.files, name).is_none()
+                && !skipped.keys().any(|path| is_name_of(name, stamp, path))
+            {
                 *counts.entry(&stamp.digest).or_default() += 1;
             }
         }
@@ -609,7 +625,7 @@ impl ReadBefore {
         });
         let named = |name: &str, stamp: &FileStamp| {
             if Self::is_hidden(name) {
-                listed().find(|file| is_name_of(name, stamp, file))
+                listed().find(|file| is_name_of(name, stamp, &file.name))
             } else {
                 by_path.get(name).copied()
             }
@@ -618,11 +634,11 @@ impl ReadBefore {
         for (identity, ((file, state), mut stamps)) in self.stamps_by_identity(spec, files) {
             // The other links to a file keep their stamps.
             stamps.retain(|(name, stamp)| {
-                is_name_of(name, stamp, file)
+                is_name_of(name, stamp, &file.name)
                     || named(name, stamp).is_none_or(|other| other.identity() != file.identity())
             });
             let newest = stamps.last().copied();
-            let Some((name, stamp)) = newest.filter(|(name, it)| !is_name_of(name, it, file))
+            let Some((name, stamp)) = newest.filter(|(name, it)| !is_name_of(name, it, &file.name))
             else {
                 continue;
             };
@@ -704,7 +720,7 @@ impl ReadBefore {
         }
 
         for ((file, _), stamps) in found.values_mut() {
-            stamps.sort_by_key(|(name, it)| (it.at, it.bytes, is_name_of(name, it, file)));
+            stamps.sort_by_key(|(name, it)| (it.at, it.bytes, is_name_of(name, it, &file.name)));
         }
         found
     }
@@ -779,6 +795,85 @@ impl ReadBefore {
         }
     }
 
+    /// Applies [`Self::on_rewrite`] to the new files that start with appended rows. Returns the
+    /// result by path.
+    fn classify_copies(
+        &self,
+        spec: &SourceSpec<'_>,
+        files: &[ComparedFile<'_>],
+        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
+    ) -> Result<HashMap<Arc<str>, Content>, StorageError> {
+        let mut copies = HashMap::new();
+        if matches!(self.on_rewrite, RewritePolicy::Reread) {
+            return Ok(copies);
+        }
+
+        let former = self.former_contents(spec, files)?;
+        let uncompressed = LazyCell::new(|| self.uncompressed_contents(spec));
+        for (file, _) in files.iter().filter(|(_, state)| state.is_unread()) {
+            let stored = || Ok(file.open()?.reader());
+            let problem = if let Some(original) = former.find(spec, file, file.bytes, stored)? {
+                format!(
+                    "starts with the rows that were appended from `{}` before it changed, so they \
+                     could be added twice; after a rotation with `copytruncate`, follow the steps \
+                     in `runi explain E0848`; otherwise, move it out of the source (only for one \
+                     run if it is not a copy)",
+                    self.privacy.shown_path(spec.name, original)
+                )
+            } else if file.compression != Compression::None
+                && uncompressed
+                    .find(spec, file, u64::MAX, || decompress(file))?
+                    .is_some()
+            {
+                COMPRESSED_COPY.to_owned()
+            } else {
+                continue;
+            };
+
+            let content = self.apply_rewrite_policy(spec, file, &problem)?;
+            copies.insert(Arc::clone(&file.name), content);
+        }
+        Ok(copies)
+    }
+
+    /// What the changed `files` had when they were read.
+    ///
+    /// A copy of an unchanged file counts as new: daily snapshots of a growing table also start with
+    /// each other, but they are meant to be appended.
+    fn former_contents<'a>(
+        &self,
+        spec: &SourceSpec<'_>,
+        files: &'a [ComparedFile<'_>],
+    ) -> Result<KnownContents<'a>, StorageError> {
+        let mut contents = KnownContents::default();
+        for (file, state) in files {
+            let FileState::Changed(stamp) = state else {
+                continue;
+            };
+
+            // After a rotation by renaming, the next log may start with the same records.
+            let name = self.stored_name(spec.name, &file.name, &stamp.digest);
+            let is_renamed = lock(&self.renames).stamps.contains_key(&name);
+            if !(is_renamed && has_only_grown(spec, file, stamp)?) {
+                contents.insert(&file.name, stamp);
+            }
+        }
+        Ok(contents)
+    }
+
+    /// The uncompressed files that earlier runs have read, and all those with a [`hidden_name`],
+    /// whose extension is unknown.
+    fn uncompressed_contents(&self, spec: &SourceSpec<'_>) -> KnownContents<'_> {
+        let compression = spec.compression();
+        let mut contents = KnownContents::default();
+        for (name, stamp) in &self.files {
+            if compression.resolve(name) == Compression::None {
+                contents.insert(name, stamp);
+            }
+        }
+        contents
+    }
+
     /// See [`Self::groups_by_file`].
     fn is_grouped_by_name(&self, spec: &SourceSpec<'_>) -> bool {
         self.groups_by_file && spec.location.shape.filename.is_some()
@@ -808,61 +903,60 @@ impl ReadBefore {
         file: &DataFile,
         problem: &str,
     ) -> Result<Content, StorageError> {
+        let path = self.privacy.shown_path(spec.name, &file.name);
         match &self.on_rewrite {
             RewritePolicy::Reread => Ok(Content::Rewritten),
-            RewritePolicy::Skip => Ok(Content::NewAfter(u64::MAX)),
-            RewritePolicy::Reject { scenario } => {
-                let path = self.privacy.shown_path(spec.name, &file.name);
-                Err(StorageError::External {
-                    code: FILE_REWRITTEN.id,
-                    category: ErrorCategory::Data,
-                    message: format!(
-                        "source `{}`: `{path}` {problem}, replace all rows with those of the \
-                         current files with `runi run {scenario} --full-refresh`, or never load \
-                         its current content with `runi run {scenario} --accept-gaps`",
-                        spec.name
-                    ),
-                })
+            RewritePolicy::Skip => {
+                lock(&self.skipped).insert(Arc::clone(&file.name), path.into_owned());
+                Ok(Content::NewAfter(u64::MAX))
             }
+            RewritePolicy::Reject { scenario } => Err(StorageError::External {
+                code: FILE_REWRITTEN.id,
+                category: ErrorCategory::Data,
+                message: format!(
+                    "source `{}`: `{path}` {problem}, replace all rows with those of the \
+                     current files with `runi run {scenario} --full-refresh`, or never load \
+                     the current content of each file that has this error with \
+                     `runi run {scenario} --accept-gaps`",
+                    spec.name
+                ),
+            }),
         }
     }
 }
 
-/// The contents of the uncompressed files that earlier runs have read, to recognize them after
-/// `gzip` or a log rotation has compressed them.
-struct UncompressedContents<'a> {
-    /// By size in bytes.
-    digests: BTreeMap<u64, HashSet<&'a str>>,
+/// Contents that earlier runs have read, to recognize them at the start of another file.
+#[derive(Default)]
+struct KnownContents<'a> {
+    /// The names of their files, by size in bytes and then by digest.
+    names: BTreeMap<u64, HashMap<&'a str, &'a str>>,
 }
 
-impl<'a> UncompressedContents<'a> {
-    /// Includes all files with a [`hidden_name`], because their extension is unknown.
-    fn of(spec: &SourceSpec<'_>, files: &'a ReadFiles) -> Self {
-        let compression = spec.compression();
-        let mut digests: BTreeMap<u64, HashSet<&str>> = BTreeMap::new();
-        for (name, stamp) in files {
-            if stamp.records > 0 && compression.resolve(name) == Compression::None {
-                let of_size = digests.entry(stamp.bytes).or_default();
-                of_size.insert(&stamp.digest);
-            }
+impl<'a> KnownContents<'a> {
+    fn insert(&mut self, name: &'a str, stamp: &'a FileStamp) {
+        if stamp.records > 0 {
+            let of_size = self.names.entry(stamp.bytes).or_default();
+            of_size.insert(&stamp.digest, name);
         }
-        Self { digests }
     }
 
-    /// Whether a compressed file starts with one of the contents.
-    fn has_prefix_of(
+    /// The name of a content that `file` starts with. `open` returns at most `max_bytes` bytes, and
+    /// is only called if a content fits into them.
+    fn find<R: Read>(
         &self,
         spec: &SourceSpec<'_>,
         file: &DataFile,
-        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
-    ) -> Result<bool, StorageError> {
-        if self.digests.is_empty() {
-            return Ok(false);
+        max_bytes: u64,
+        open: impl FnOnce() -> Result<R, StorageError>,
+    ) -> Result<Option<&'a str>, StorageError> {
+        let mut candidates = self.names.range(..=max_bytes).peekable();
+        if candidates.peek().is_none() {
+            return Ok(None);
         }
 
-        let mut reader = BufReader::new(decompress(file)?);
+        let mut reader = BufReader::new(open()?);
         let mut hasher = blake3::Hasher::new();
-        for (&bytes, digests) in &self.digests {
+        for (&bytes, names) in candidates {
             let rest = bytes - hasher.count();
             let read = io::copy(&mut reader.by_ref().take(rest), &mut hasher).map_err(|error| {
                 match system_cause(&error) {
@@ -873,11 +967,11 @@ impl<'a> UncompressedContents<'a> {
             if read < rest {
                 break;
             }
-            if digests.contains(digest(hasher.finalize()).as_str()) {
-                return Ok(true);
+            if let Some(name) = names.get(digest(hasher.finalize()).as_str()) {
+                return Ok(Some(name));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }
 
@@ -886,10 +980,9 @@ fn identity(spec: &SourceSpec<'_>, file: &DataFile) -> Option<Fingerprint> {
     Some(Fingerprint::of([&spec.location.path, &file.identity()?]))
 }
 
-/// Whether a stamp is stored under the path of `file`, in either form.
-fn is_name_of(name: &str, stamp: &FileStamp, file: &DataFile) -> bool {
-    name == &*file.name
-        || ReadBefore::is_hidden(name) && name == hidden_name(&file.name, &stamp.digest)
+/// Whether a stamp is stored under `path`, in either form.
+fn is_name_of(name: &str, stamp: &FileStamp, path: &str) -> bool {
+    name == path || ReadBefore::is_hidden(name) && name == hidden_name(path, &stamp.digest)
 }
 
 /// The order in which a source lists its files: objects by key, and local files by path component.

@@ -507,6 +507,113 @@ fn a_backup_does_not_make_a_corrected_file_new() {
     assert_fails(&fixture, "1,,1\n2,,5\n", "E0848");
 }
 
+/// Loads a log with the IDs 1 and 2, adds ID 3, and copies it as `copytruncate` does.
+fn copied_log() -> Fixture {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n2,,1\n");
+    write(&fixture, "1,,1\n2,,1\n3,,1\n");
+    std::fs::copy(fixture.path("in/a.csv"), fixture.path("in/a1.csv")).unwrap();
+    fixture
+}
+
+#[test]
+fn the_copy_of_a_log_is_not_appended_before_or_after_the_truncation() {
+    let fixture = copied_log();
+    let message = ["E0848", "`in/a1.csv` starts with", "from `in/a.csv`"];
+    fixture.run_all().fails().errors_contain(&message);
+
+    write(&fixture, "4,,1\n");
+    fixture.run_all().fails().errors_contain(&message);
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+
+    // The recovery from the error's page.
+    std::fs::copy(fixture.path("in/a.csv"), fixture.path("in/b.csv")).unwrap();
+    std::fs::copy(fixture.path("in/a1.csv"), fixture.path("in/a.csv")).unwrap();
+    std::fs::remove_file(fixture.path("in/a1.csv")).unwrap();
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 2, 3, 4]);
+}
+
+#[test]
+fn accepting_gaps_does_not_append_the_copy_of_a_log() {
+    let fixture = copied_log();
+    write(&fixture, "4,,1\n");
+    fixture.request().accept_gaps().run().succeeds();
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+
+    let notices = fixture.records().pop().unwrap().notices.concat();
+    for path in ["`in/a.csv` was skipped", "`in/a1.csv` was skipped"] {
+        assert!(notices.contains(path), "{notices}");
+    }
+
+    load(&fixture, "4,,1\n5,,1\n");
+    assert_eq!(stored(&fixture, "id"), [1, 2, 5]);
+}
+
+#[test]
+fn a_skipped_backup_is_not_reported_as_appended() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n");
+    std::fs::copy(fixture.path("in/a.csv"), fixture.path("in/backup.csv")).unwrap();
+    write(&fixture, "1,,1\n2,,1\n");
+
+    fixture.request().accept_gaps().run().succeeds();
+    assert_eq!(stored(&fixture, "id"), [1, 2]);
+    assert_eq!(
+        fixture.records().pop().unwrap().notices,
+        ["the current content of `in/backup.csv` was skipped"]
+    );
+}
+
+#[test]
+fn a_copy_is_recognized_if_it_was_empty_in_the_last_run() {
+    let fixture = fixture("", "since=last", "append");
+    fixture.write("in/a1.csv", "id,at,v\n");
+    load(&fixture, "1,,1\n");
+
+    fixture.write("in/a1.csv", "id,at,v\n1,,1\n2,,1\n");
+    assert_fails(&fixture, "1,,1\n2,,1\n", "E0848");
+}
+
+#[test]
+fn a_file_that_only_looks_like_a_copy_is_appended_in_the_next_run() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "0,,1\n");
+    fixture.write("in/b.csv", "id,at,v\n0,,1\n2,,1\n");
+    assert_fails(&fixture, "0,,1\n1,,1\n", "E0848");
+
+    for (old, new) in [("in/b.csv", "b.csv"), ("b.csv", "in/b.csv")] {
+        std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
+        fixture.run(1);
+    }
+    assert_eq!(stored(&fixture, "id"), [0, 0, 1, 2]);
+}
+
+#[test]
+fn snapshots_that_start_with_each_other_are_appended() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "1,,1\n");
+
+    fixture.write("in/b.csv", "id,at,v\n1,,1\n2,,1\n");
+    fixture.run(1);
+    assert_eq!(stored(&fixture, "id"), [1, 1, 2]);
+}
+
+#[test]
+fn a_log_may_start_with_the_same_record_as_its_renamed_predecessor() {
+    let fixture = fixture("", "since=last", "append");
+    load(&fixture, "0,,1\n");
+    let metadata = fixture.path("in/a.csv").metadata().unwrap();
+    if metadata.created().is_err() {
+        return test_support::skip("the file system does not record birth times");
+    }
+
+    std::fs::write(fixture.path("in/a.csv"), "id,at,v\n0,,1\n1,,1\n").unwrap();
+    std::fs::rename(fixture.path("in/a.csv"), fixture.path("in/a1.csv")).unwrap();
+    load(&fixture, "0,,1\n2,,1\n");
+    assert_eq!(stored(&fixture, "id"), [0, 0, 1, 2]);
+}
+
 #[test]
 fn a_file_that_is_compressed_after_it_was_appended_is_not_appended_again() {
     let fixture = fixture("", "since=last", "append");
