@@ -10,6 +10,12 @@ from support.servers import S3_ACCESS_KEY, S3_SECRET_KEY, free_port, require, se
 HEADERS = {"X-Trino-User": "tests", "X-Trino-Catalog": "delta", "X-Trino-Schema": "s"}
 
 
+class QueryError(Exception):
+    def __init__(self, sql, error):
+        super().__init__(f"{sql}: {error['message']}")
+        self.name = error["errorName"]
+
+
 class Trino:
     def __init__(self, port):
         self.url = f"http://127.0.0.1:{port}"
@@ -18,7 +24,8 @@ class Trino:
         """Runs a statement, and returns its rows as lists of JSON values."""
         page, rows = self._request(f"{self.url}/v1/statement", sql.encode()), []
         while True:
-            assert "error" not in page, f"{sql}: {page['error']['message']}"
+            if "error" in page:
+                raise QueryError(sql, page["error"])
             rows += page.get("data", [])
             if "nextUri" not in page:
                 return rows
@@ -31,9 +38,24 @@ class Trino:
         self.query(f"call system.register_table('s', '{name}', '{location}')")
 
     def is_ready(self):
-        with contextlib.suppress(OSError):
-            return not self._request(f"{self.url}/v1/info")["starting"]
-        return False
+        """Whether the server can schedule work in the catalog `delta`."""
+        try:
+            if self._request(f"{self.url}/v1/info")["starting"]:
+                return False
+        except OSError:
+            return False
+
+        # Node discovery can lag behind startup by seconds. Metadata queries succeed in the
+        # meantime, so the probe has to read or write a table.
+        try:
+            self.query("create schema if not exists s")
+            self.query("create table if not exists probe as select 1 as id")
+            self.query("select id from probe")
+        except QueryError as error:
+            if error.name != "NO_NODES_AVAILABLE":
+                raise
+            return False
+        return True
 
     @staticmethod
     def _request(url, body=None):
@@ -98,5 +120,4 @@ def run_trino(directory, s3_endpoint):
         "io.trino.server.TrinoServer",
     ]
     with serve(port, command, trino.is_ready, cwd=directory):
-        trino.query("create schema s")
         yield trino
