@@ -35,8 +35,8 @@ def write(path, text):
     path.write_text(text)
 
 
-def rows(count):
-    return "id,name\n" + "".join(f"{n},name {n}\n" for n in range(count))
+def rows(count, first=0):
+    return "id,name\n" + "".join(f"{n},name {n}\n" for n in range(first, first + count))
 
 
 def workspace(work):
@@ -57,14 +57,14 @@ def run(runi, work, *arguments):
 def new_file(runi, work, earlier):
     workspace(work)
     for number in range(earlier):
-        write(work / f"in/{number % 100}/{number}.csv", rows(10))
+        write(work / f"in/{number % 100}/{number}.csv", rows(10, first=number))
     # Runi compares the content of files that were written just before a run.
     time.sleep(2)
     run(runi, work, "files")
     for count in (10, 1_000_000):
         times = []
         for number in range(5):
-            write(work / f"in/new/{count}-{number}.csv", rows(count))
+            write(work / f"in/new/{count}-{number}.csv", rows(count, first=earlier + count + number))
             time.sleep(2)
             seconds, [record] = run(runi, work, "files")
             assert [file["rows"] for file in record["inputs"]] == [count]

@@ -29,7 +29,7 @@ pub fn open_files(
     let files = match (spec.snapshot, spec.read_before) {
         (Some(snapshot), _) => snapshot.select(spec.name, files)?,
         (None, Some(before)) => {
-            before.new_files(spec, files, |file| open_decompressed(spec.name, file))?
+            before.new_files(spec, files, &|file| open_decompressed(spec.name, file))?
         }
         (None, None) => files,
     };

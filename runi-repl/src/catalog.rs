@@ -6,8 +6,8 @@ use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{DeclaredLabels, Workspace};
 use runi_model::contract::{Contract, Field, OnFail, Sensitivity};
 use runi_model::ir::{
-    ContractBinding, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
-    SourceNode,
+    ContractBinding, CopyPolicy, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute,
+    SinkNode, SourceNode,
 };
 use runi_model::schema::Column;
 use runi_model::types::DataType;
@@ -397,6 +397,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode, labels: &DeclaredLabels) -> Pipe
         location: sink.location.clone(),
         contract: Some(bound),
         only_new: false,
+        copies: CopyPolicy::default(),
         since: None,
         previous: false,
         has_inferred_contract: false,

@@ -4,8 +4,8 @@ use runi_lang::ast::{ScenarioDef, StepDef, StepUse};
 use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::Contract;
 use runi_model::ir::{
-    ContractBinding, DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute,
-    SinkColumn, SinkNode, SourceNode, SourceOrigin, StorageFormat, WriteMode,
+    ContractBinding, CopyPolicy, DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode,
+    RowRoute, SinkColumn, SinkNode, SourceNode, SourceOrigin, StorageFormat, WriteMode,
 };
 use runi_model::schema::Schema;
 use std::collections::BTreeMap;
@@ -36,6 +36,7 @@ pub(crate) fn source(
         location,
         contract,
         only_new: false,
+        copies: CopyPolicy::default(),
         since: None,
         previous: false,
         has_inferred_contract: false,

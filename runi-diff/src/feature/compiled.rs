@@ -20,7 +20,7 @@ use runi_model::compatibility::rules::{P004, R011, W010};
 use runi_model::contract::{Contract, UniqueKey};
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    CheckNode, ContractBinding, CursorLookback, Lookahead, NodeId, NodeKind, Pipeline,
+    CheckNode, ContractBinding, CopyPolicy, CursorLookback, Lookahead, NodeId, NodeKind, Pipeline,
     PipelineNode, QualityNode, RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceNode,
     SourceOrigin, StreamSpec, WriteMode,
 };
@@ -444,6 +444,7 @@ fn without_body(node: &PipelineNode, has_same_contract: bool) -> (PipelineNode, 
             source.has_inferred_contract = false;
             source.is_materialized_step = false;
             (source.only_new, source.since) = (false, None);
+            source.copies = CopyPolicy::default();
             source.disables_pushdown = false;
             source.is_confined_to_interval = false;
             source.time_columns.clear();
@@ -497,7 +498,7 @@ fn set_arguments<const N: usize>(all: [(&str, Option<String>); N]) -> BTreeMap<S
         .collect()
 }
 
-/// The effective `since=`, `lookback=` and `pushdown=` of a source.
+/// The effective `since=`, `lookback=`, `copies=` and `pushdown=` of a source.
 fn read_arguments(source: &SourceNode) -> BTreeMap<String, String> {
     let cursor = source.since.as_ref();
     let since = cursor
@@ -510,11 +511,13 @@ fn read_arguments(source: &SourceNode) -> BTreeMap<String, String> {
             CursorLookback::Values(count) => count.to_string(),
         });
 
+    let copies = (!source.copies.is_default()).then(|| source.copies.name().to_owned());
     let pushdown = source.disables_pushdown.then(|| "false".to_owned());
 
     set_arguments([
         ("since", since),
         ("lookback", lookback),
+        ("copies", copies),
         ("pushdown", pushdown),
     ])
 }

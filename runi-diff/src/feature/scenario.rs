@@ -237,7 +237,7 @@ fn source(cx: &mut FeatureComparison<'_>, old: &SourceTag, new: &SourceTag) {
         let mut options = options(&source.args, &["contract"]);
         options.extend(dataset(source).map(|name| ("dataset".to_owned(), name)));
         if has_same_location {
-            let of_reader = ["since", "lookback", "stream", "pushdown"];
+            let of_reader = ["since", "lookback", "copies", "stream", "pushdown"];
             options.retain(|name, _| of_reader.contains(&name.as_str()));
         }
         options

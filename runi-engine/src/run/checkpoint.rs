@@ -551,6 +551,11 @@ impl ResumePoint {
                 scenario: pipeline.slug.clone(),
             },
         };
+        self.read.on_copy = pipeline
+            .sources()
+            .filter(|_| sinks.appends)
+            .map(|(node, source)| (node.name.clone(), source.copies))
+            .collect();
         self.read.rereads_later_files = plan_rereads(pipeline, self.accepts_gaps);
         self.sources = sources;
         Ok(())
@@ -714,6 +719,7 @@ impl ResumePoint {
                 continue;
             }
 
+            self.read.reject_or_skip_copy(input)?;
             let stamp = self
                 .read
                 .stamp(input, milliseconds(context.evaluation.clock.0));
@@ -725,12 +731,11 @@ impl ResumePoint {
             record.notices.push(notice);
         }
 
-        let copies = self.read.count_copies(&added.files);
-        if copies > 0 && SinkKinds::of(pipeline).appends {
-            record.notices.push(format!(
-                "an earlier run has read the same content as that of {copies} of the new files; if \
-                 they were copied or moved, their rows are now appended twice"
-            ));
+        let inputs = record.inputs.iter();
+        let copies = inputs.filter(|it| self.read.is_skipped_copy(it)).count();
+        if copies > 0 {
+            let notice = format!("`copies=skip` ignored {copies} of the new files");
+            record.notices.push(notice);
         }
 
         for (name, source) in &self.sources {

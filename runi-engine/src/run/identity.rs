@@ -13,8 +13,8 @@ use runi_io::rewrites::InputRewrites;
 use runi_io::sink::BatchIdentity;
 use runi_model::glob::partitioned_directory;
 use runi_model::ir::{
-    ContractBinding, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode, SinkNode,
-    SourceNode, SourceOrigin, WriteMode, plugins_in,
+    ContractBinding, CopyPolicy, Lookahead, NodeKind, Pipeline, PluginLimits, QueryNode, RowsNode,
+    SinkNode, SourceNode, SourceOrigin, WriteMode, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
@@ -357,6 +357,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
         match &mut node.kind {
             NodeKind::Source(source) => {
                 source.has_inferred_contract = false;
+                source.copies = CopyPolicy::default();
                 source.disables_pushdown = false;
                 source.is_confined_to_interval = false;
                 source.time_columns.clear();

@@ -14,6 +14,7 @@
 
 mod change_feed;
 mod comparison;
+mod copies;
 mod delta_guard;
 mod demand;
 pub mod drift;
@@ -31,6 +32,7 @@ pub use change_feed::{
     SnapshotTransactions, TargetKey,
 };
 pub use comparison::{ColumnComparison, Comparator};
+pub use copies::{Decompress, StoredHead};
 pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 pub use demand::SourceDemand;
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};

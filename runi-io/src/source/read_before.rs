@@ -1,16 +1,20 @@
 //! Incremental reads with `since=`: the inputs that earlier successful runs have consumed.
 
 use super::SourceSpec;
+use super::copies::{
+    ChangedFile, Decompress, DeliveredContent, FileContent, FileHead, Original, StoredHead,
+    find_copies,
+};
 use super::file::DataFile;
 use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{ErrorCategory, StorageError};
 use crate::redaction::SourcePrivacy;
 use crate::rewrites::InputRewrites;
-use crate::system_cause;
-use runi_model::diagnostics::run::FILE_REWRITTEN;
+use rayon::prelude::*;
+use runi_model::diagnostics::run::{FILE_COPIED, FILE_REWRITTEN};
 use runi_model::glob::{is_glob, matcher};
-use runi_model::ir::{Compression, CsvDialect, StorageFormat};
+use runi_model::ir::{Compression, CopyPolicy, CsvDialect, StorageFormat};
 use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
@@ -24,14 +28,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
 const HIDDEN_PREFIX: &str = "blake3:";
-
-/// Why a file could duplicate rows, and the first remedies. See [`RewritePolicy::Reject`].
-const REWRITTEN: &str = "has changed since its rows were appended, so they could be added twice; \
-    if it was rotated by renaming, give all files rotated since the last run a name that the source \
-    matches; otherwise, restore it and put new rows in a separate file";
-const COMPRESSED_COPY: &str = "is a compressed copy of a file whose rows were appended, so they \
-    would be added twice; decompress it to load only its further rows, move it out of the \
-    source if it has none";
 
 /// Files by [`ReadBefore::name`], each as the last run has read it.
 pub type ReadFiles = BTreeMap<String, FileStamp>;
@@ -55,6 +51,9 @@ pub struct FileStamp {
     /// The same for each other source that has read the file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_identities: Vec<Fingerprint>,
+    /// Recognizes copies of the file, for each source that looks for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub heads: Vec<StoredHead>,
     /// The hidden names of the file's earlier contents, which [`add_files`] removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub supersedes: Vec<String>,
@@ -155,6 +154,8 @@ pub struct ReadBefore {
     /// By the view name of the source.
     pub versions: BTreeMap<String, TableVersion>,
     pub on_rewrite: RewritePolicy,
+    /// By the view name of the source. A source that is missing here loads all copies.
+    pub on_copy: BTreeMap<String, CopyPolicy>,
     /// The view names of the sources whose [`LaterFiles`] matter, each with whether the run may
     /// deliver their rows again.
     pub rereads_later_files: BTreeMap<String, bool>,
@@ -190,10 +191,20 @@ pub struct ReadBefore {
     /// The [`FileStamp::identities`] of each file that this run reads or confirms, by path.
     identities: Mutex<HashMap<Arc<str>, BTreeSet<Fingerprint>>>,
     renames: Mutex<Renames>,
+    /// For each file that this run reads, by path and then by the view name of the source.
+    copy_checks: Mutex<HashMap<Arc<str>, BTreeMap<String, CopyCheck>>>,
     /// See [`ReadBefore::skipped_files`], by the actual path.
     skipped: Mutex<BTreeMap<Arc<str>, String>>,
     /// See [`ReadBefore::is_feed`].
     feeds: Mutex<BTreeSet<String>>,
+}
+
+/// The result of comparing a file with the other files of a source.
+#[derive(Debug)]
+struct CopyCheck {
+    head: StoredHead,
+    /// Why the file must not be loaded, unless it turns out to have no records.
+    problem: Option<String>,
 }
 
 /// The stamps that move to other names, because their files were renamed since the last run.
@@ -334,7 +345,8 @@ impl ReadBefore {
     }
 
     /// Filters out the files that an earlier run has read in their current state, except for the
-    /// [`LaterFiles`] that are read again. `decompress` opens a compressed file.
+    /// [`LaterFiles`] that are read again. Call [`Self::reject_or_skip_copy`] for each file after
+    /// reading it.
     ///
     /// # Errors
     /// If a file cannot be read, or [`ReadBefore::on_rewrite`] rejects it.
@@ -342,7 +354,7 @@ impl ReadBefore {
         &self,
         spec: &SourceSpec<'_>,
         files: Vec<DataFile>,
-        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
+        decompress: Decompress<'_>,
     ) -> Result<Vec<DataFile>, StorageError> {
         // Load the rewrites after listing, because an erasure may have just changed one of the
         // files.
@@ -361,15 +373,15 @@ impl ReadBefore {
         }
 
         self.follow_renames(spec, &mut compared, &rewrites)?;
-        let mut copies = self.classify_copies(spec, &compared, decompress)?;
+        let copies = self.detect_copies(spec, &mut compared, decompress)?;
 
         let mut listed = Vec::with_capacity(compared.len());
         for (file, state) in compared {
-            let content = match (copies.remove(&file.name), state) {
-                (Some(content), _) => content,
-                (None, FileState::Unchanged) => Content::Old,
-                (None, FileState::Changed(stamp)) => self.classify_change(spec, &file, stamp)?,
-                (None, FileState::New) => Content::New,
+            let content = match state {
+                _ if copies.contains(&file.name) => Content::NewAfter(u64::MAX),
+                FileState::Unchanged => Content::Old,
+                FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
+                FileState::New => Content::New,
             };
             listed.push((file, content));
         }
@@ -525,6 +537,7 @@ impl ReadBefore {
             arrival: self.arrival(&file.path),
             identity: None,
             other_identities: Vec::new(),
+            heads: Vec::new(),
             supersedes: outdated.unwrap_or_default(),
         };
 
@@ -536,6 +549,14 @@ impl ReadBefore {
         let mut identities = self.identities_of(&file.path);
         identities.extend(earlier.into_iter().flat_map(FileStamp::identities));
         stamp.set_identities(identities);
+
+        let checks = lock(&self.copy_checks);
+        let checks = checks.get(file.path.as_str());
+        let is_checked = |source| checks.is_some_and(|checks| checks.contains_key(source));
+        let kept = earlier.into_iter().flat_map(|earlier| &earlier.heads);
+        let kept = kept.filter(|head| !is_checked(&head.source));
+        let checked = checks.into_iter().flat_map(BTreeMap::values);
+        stamp.heads = kept.chain(checked.map(|it| &it.head)).cloned().collect();
         stamp
     }
 
@@ -551,24 +572,51 @@ impl ReadBefore {
         known.unwrap_or_else(|| *self.next_arrival.get_or_init(next))
     }
 
-    /// How many of the files that this run has `read` have a new name, and records that an earlier
-    /// run has read under another one. Skipped files do not count.
-    pub fn count_copies(&self, read: &ReadFiles) -> usize {
-        // There are usually far fewer new files than known ones.
-        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        let renames = lock(&self.renames);
-        let skipped = lock(&self.skipped);
-        for (name, stamp) in read {
-            if stamp.records > 0
-                && renames.get(&self.files, name).is_none()
-                && !skipped.keys().any(|path| is_name_of(name, stamp, path))
-            {
-                *counts.entry(&stamp.digest).or_default() += 1;
-            }
-        }
+    /// Handles a file that this run has read, if it is a copy that [`Self::on_copy`] does not allow.
+    /// That cannot be done earlier, because files without records are often identical.
+    ///
+    /// # Errors
+    /// If [`Self::on_rewrite`] rejects rows that may have been read before. Otherwise, the file is
+    /// added to the [`Self::skipped_files`].
+    pub fn reject_or_skip_copy(&self, file: &FileRecord) -> Result<(), StorageError> {
+        let checks = lock(&self.copy_checks);
+        let check = checks
+            .get(file.path.as_str())
+            .and_then(|it| it.get(&file.name));
+        let problem = check.and_then(|check| check.problem.as_ref());
+        let Some(problem) = problem.filter(|_| file.rows > 0) else {
+            return Ok(());
+        };
 
-        let known = self.files.values();
-        known.filter_map(|it| counts.remove(&*it.digest)).sum()
+        let RewritePolicy::Reject { scenario } = &self.on_rewrite else {
+            self.skip(&file.name, &file.path);
+            return Ok(());
+        };
+        Err(StorageError::External {
+            code: FILE_COPIED.id,
+            category: ErrorCategory::Data,
+            message: format!(
+                "source `{}`: {problem}. If its rows are new, add `copies=load`. To never load the \
+                 current content of each file that has this error, run \
+                 `runi run {scenario} --accept-gaps`",
+                file.name
+            ),
+        })
+    }
+
+    /// Whether [`CopyPolicy::Skip`] has dropped the records of a file that this run has read.
+    pub fn is_skipped_copy(&self, file: &FileRecord) -> bool {
+        let checks = lock(&self.copy_checks);
+        let check = checks
+            .get(file.path.as_str())
+            .and_then(|it| it.get(&file.name));
+        file.rows > 0
+            && check.is_some_and(|it| it.head.fingerprint.is_none() && it.problem.is_none())
+    }
+
+    fn skip(&self, source: &str, path: &str) {
+        let shown = self.privacy.shown_path(source, path).into_owned();
+        lock(&self.skipped).insert(path.into(), shown);
     }
 
     /// The records that are not new in the files of this run, by path. Call it after the source was
@@ -795,83 +843,125 @@ impl ReadBefore {
         }
     }
 
-    /// Applies [`Self::on_rewrite`] to the new files that start with appended rows. Returns the
-    /// result by path.
-    fn classify_copies(
+    /// Returns the paths of the `files` that repeat the records of another file. None of their rows
+    /// are delivered. A skipped copy that has changed becomes a new file.
+    fn detect_copies<'f>(
         &self,
         spec: &SourceSpec<'_>,
-        files: &[ComparedFile<'_>],
-        decompress: impl Fn(&DataFile) -> Result<Box<dyn Read>, StorageError>,
-    ) -> Result<HashMap<Arc<str>, Content>, StorageError> {
-        let mut copies = HashMap::new();
-        if matches!(self.on_rewrite, RewritePolicy::Reread) {
-            return Ok(copies);
-        }
-
-        let former = self.former_contents(spec, files)?;
-        let uncompressed = LazyCell::new(|| self.uncompressed_contents(spec));
-        for (file, _) in files.iter().filter(|(_, state)| state.is_unread()) {
-            let stored = || Ok(file.open()?.reader());
-            let problem = if let Some(original) = former.find(spec, file, file.bytes, stored)? {
-                format!(
-                    "starts with the rows that were appended from `{}` before it changed, so they \
-                     could be added twice; after a rotation with `copytruncate`, follow the steps \
-                     in `runi explain E0848`; otherwise, move it out of the source (only for one \
-                     run if it is not a copy)",
-                    self.privacy.shown_path(spec.name, original)
-                )
-            } else if file.compression != Compression::None
-                && uncompressed
-                    .find(spec, file, u64::MAX, || decompress(file))?
-                    .is_some()
+        files: &'f mut [ComparedFile<'_>],
+        decompress: Decompress<'_>,
+    ) -> Result<HashSet<Arc<str>>, StorageError> {
+        for (_, state) in files.iter_mut() {
+            if let FileState::Changed(stamp) = state
+                && let Some(head) = self.stored_head(spec, stamp)
+                && head.fingerprint.is_none()
             {
-                COMPRESSED_COPY.to_owned()
-            } else {
-                continue;
-            };
-
-            let content = self.apply_rewrite_policy(spec, file, &problem)?;
-            copies.insert(Arc::clone(&file.name), content);
+                *state = FileState::New;
+            }
         }
-        Ok(copies)
+
+        let policy = self.on_copy.get(spec.name).copied();
+        let Some(policy) = policy.filter(|policy| *policy != CopyPolicy::Load) else {
+            return Ok(HashSet::new());
+        };
+
+        let read_head = |(file, state): &'f ComparedFile<'_>| {
+            Ok(ChangedFile {
+                file,
+                head: FileHead::read(spec, file, decompress)?,
+                is_unread: state.is_unread(),
+            })
+        };
+        let changed: Vec<Result<_, StorageError>> = files
+            .par_iter()
+            .filter(|(_, state)| !matches!(state, FileState::Unchanged))
+            .map(read_head)
+            .collect();
+        let changed = changed.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let copies = find_copies(spec, &changed, self.delivered_contents(spec), decompress)?;
+
+        let skips = policy == CopyPolicy::Skip;
+        for ChangedFile { file, head, .. } in &changed {
+            let original = copies.get(&*file.name).copied();
+            let problem = original
+                .filter(|original| !(skips && original.contains_copy))
+                .map(|original| self.describe_copy(spec, file, original));
+
+            // The same content can be compressed to other bytes, which only matters for skipping.
+            let mut digest = None;
+            if skips && original.is_none() && file.compression != Compression::None {
+                digest = Some(FileContent::read(spec, file, decompress)?.digest);
+            }
+
+            let head = StoredHead {
+                source: spec.name.to_owned(),
+                fingerprint: original.is_none().then_some(head.whole),
+                digest,
+            };
+            self.record_copy_check(file, CopyCheck { head, problem });
+        }
+        Ok(copies.into_keys().map(Arc::from).collect())
     }
 
-    /// What the changed `files` had when they were read.
-    ///
-    /// A copy of an unchanged file counts as new: daily snapshots of a growing table also start with
-    /// each other, but they are meant to be appended.
-    fn former_contents<'a>(
+    fn record_copy_check(&self, file: &DataFile, check: CopyCheck) {
+        let mut checks = lock(&self.copy_checks);
+        let of_file = checks.entry(Arc::clone(&file.name)).or_default();
+        of_file.insert(check.head.source.clone(), check);
+    }
+
+    /// The head that a source has stored for a file, possibly under an earlier view name.
+    fn stored_head<'a>(
         &self,
         spec: &SourceSpec<'_>,
-        files: &'a [ComparedFile<'_>],
-    ) -> Result<KnownContents<'a>, StorageError> {
-        let mut contents = KnownContents::default();
-        for (file, state) in files {
-            let FileState::Changed(stamp) = state else {
-                continue;
-            };
-
-            // After a rotation by renaming, the next log may start with the same records.
-            let name = self.stored_name(spec.name, &file.name, &stamp.digest);
-            let is_renamed = lock(&self.renames).stamps.contains_key(&name);
-            if !(is_renamed && has_only_grown(spec, file, stamp)?) {
-                contents.insert(&file.name, stamp);
-            }
-        }
-        Ok(contents)
+        stamp: &'a FileStamp,
+    ) -> Option<&'a StoredHead> {
+        let heads = || stamp.heads.iter();
+        heads()
+            .find(|head| head.source == spec.name)
+            .or_else(|| heads().find(|head| !self.on_copy.contains_key(&head.source)))
     }
 
-    /// The uncompressed files that earlier runs have read, and all those with a [`hidden_name`],
-    /// whose extension is unknown.
-    fn uncompressed_contents(&self, spec: &SourceSpec<'_>) -> KnownContents<'_> {
-        let compression = spec.compression();
-        let mut contents = KnownContents::default();
-        for (name, stamp) in &self.files {
-            if compression.resolve(name) == Compression::None {
-                contents.insert(name, stamp);
-            }
-        }
-        contents
+    fn delivered_contents(
+        &self,
+        spec: &SourceSpec<'_>,
+    ) -> impl Iterator<Item = DeliveredContent<'_>> {
+        let with_records = self.files.iter().filter(|(_, stamp)| stamp.records > 0);
+        with_records.filter_map(|(name, stamp)| {
+            let head = self.stored_head(spec, stamp)?;
+            Some(DeliveredContent {
+                name,
+                head: head.fingerprint?,
+                digest: head.digest.as_ref().unwrap_or(&stamp.digest),
+            })
+        })
+    }
+
+    /// The problem with a copy, and its first remedies.
+    fn describe_copy(
+        &self,
+        spec: &SourceSpec<'_>,
+        file: &DataFile,
+        original: Original<'_>,
+    ) -> String {
+        let path = self.privacy.shown_path(spec.name, &file.name);
+        let name = if Self::is_hidden(original.name) || original.name == &*file.name {
+            "an earlier file".to_owned()
+        } else {
+            format!("`{}`", self.privacy.shown_path(spec.name, original.name))
+        };
+
+        let (relation, remedy) = if original.contains_copy {
+            (
+                "repeats the content of",
+                "To ignore such files, add `copies=skip` to the source",
+            )
+        } else {
+            (
+                "starts with the same records as",
+                "If it is a copy, move it away or remove the repeated records",
+            )
+        };
+        format!("`{path}` {relation} {name}, so rows would be appended twice. {remedy}")
     }
 
     /// See [`Self::groups_by_file`].
@@ -891,87 +981,52 @@ impl ReadBefore {
         } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
             Ok(Content::NewAfter(stamp.records))
         } else {
-            self.apply_rewrite_policy(spec, file, REWRITTEN)
+            self.apply_rewrite_policy(spec, file, stamp)
         }
     }
 
-    /// Applies [`Self::on_rewrite`] to a file whose records may have been read before. `problem`
-    /// follows its path in the error.
+    /// Applies [`Self::on_rewrite`] to a file whose records may have been read before.
     fn apply_rewrite_policy(
         &self,
         spec: &SourceSpec<'_>,
         file: &DataFile,
-        problem: &str,
+        stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
-        let path = self.privacy.shown_path(spec.name, &file.name);
         match &self.on_rewrite {
             RewritePolicy::Reread => Ok(Content::Rewritten),
             RewritePolicy::Skip => {
-                lock(&self.skipped).insert(Arc::clone(&file.name), path.into_owned());
+                self.skip(spec.name, &file.name);
+
+                // Later files are compared with the content that was delivered.
+                if let Some(stored) = self.stored_head(spec, stamp) {
+                    let mut head = stored.clone();
+                    spec.name.clone_into(&mut head.source);
+                    head.digest.get_or_insert_with(|| stamp.digest.clone());
+                    self.record_copy_check(
+                        file,
+                        CopyCheck {
+                            head,
+                            problem: None,
+                        },
+                    );
+                }
                 Ok(Content::NewAfter(u64::MAX))
             }
             RewritePolicy::Reject { scenario } => Err(StorageError::External {
                 code: FILE_REWRITTEN.id,
                 category: ErrorCategory::Data,
                 message: format!(
-                    "source `{}`: `{path}` {problem}, replace all rows with those of the \
-                     current files with `runi run {scenario} --full-refresh`, or never load \
-                     the current content of each file that has this error with \
-                     `runi run {scenario} --accept-gaps`",
-                    spec.name
+                    "source `{}`: `{}` has changed since its rows were appended, so they could be \
+                     added twice; if it was rotated by renaming, give all files rotated since the \
+                     last run a name that the source matches; otherwise, restore it and put new \
+                     rows in a separate file, replace all rows with those of the current files \
+                     with `runi run {scenario} --full-refresh`, or never load the current content \
+                     of each file that has this error with `runi run {scenario} --accept-gaps`",
+                    spec.name,
+                    self.privacy.shown_path(spec.name, &file.name)
                 ),
             }),
         }
-    }
-}
-
-/// Contents that earlier runs have read, to recognize them at the start of another file.
-#[derive(Default)]
-struct KnownContents<'a> {
-    /// The names of their files, by size in bytes and then by digest.
-    names: BTreeMap<u64, HashMap<&'a str, &'a str>>,
-}
-
-impl<'a> KnownContents<'a> {
-    fn insert(&mut self, name: &'a str, stamp: &'a FileStamp) {
-        if stamp.records > 0 {
-            let of_size = self.names.entry(stamp.bytes).or_default();
-            of_size.insert(&stamp.digest, name);
-        }
-    }
-
-    /// The name of a content that `file` starts with. `open` returns at most `max_bytes` bytes, and
-    /// is only called if a content fits into them.
-    fn find<R: Read>(
-        &self,
-        spec: &SourceSpec<'_>,
-        file: &DataFile,
-        max_bytes: u64,
-        open: impl FnOnce() -> Result<R, StorageError>,
-    ) -> Result<Option<&'a str>, StorageError> {
-        let mut candidates = self.names.range(..=max_bytes).peekable();
-        if candidates.peek().is_none() {
-            return Ok(None);
-        }
-
-        let mut reader = BufReader::new(open()?);
-        let mut hasher = blake3::Hasher::new();
-        for (&bytes, names) in candidates {
-            let rest = bytes - hasher.count();
-            let read = io::copy(&mut reader.by_ref().take(rest), &mut hasher).map_err(|error| {
-                match system_cause(&error) {
-                    Some(_) => StorageError::io("read", &*file.name)(error),
-                    None => spec.bad_input(&file.name, error.to_string()),
-                }
-            })?;
-            if read < rest {
-                break;
-            }
-            if let Some(name) = names.get(digest(hasher.finalize()).as_str()) {
-                return Ok(Some(name));
-            }
-        }
-        Ok(None)
     }
 }
 

@@ -25,7 +25,7 @@ use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
-    ConnectorType, DataLocation, DatabaseSystem, KAFKA, KafkaUrl, POSTGRES, scheme,
+    ConnectorType, CopyPolicy, DataLocation, DatabaseSystem, KAFKA, KafkaUrl, POSTGRES, scheme,
 };
 use runi_model::types::DataType;
 use std::borrow::Cow;
@@ -68,6 +68,7 @@ impl EndpointKind {
             Self::Source if matches!(name, "filename" | "file_modified") => {
                 shapes::names(self, new_type).contains(&name)
             }
+            Self::Source if name == "copies" => shapes::names(self, new_type).contains(&"filename"),
             Self::Source if name == PUSHDOWN => has_statistics(new_type),
             Self::Source => matches!(name, "contract" | "since" | "lookback" | "stream"),
             Self::Sink => match name {
@@ -341,6 +342,8 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) retract: Option<bool>,
     /// For an incremental source, its `since=`.
     pub(crate) since: Option<SinceArgument>,
+    /// For a source, its `copies=`, and where that is written.
+    pub(crate) copies: Option<(CopyPolicy, DiagnosticSpan)>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,
     /// For a source, whether it has `pushdown=false`.
@@ -428,6 +431,7 @@ pub(crate) fn resolve_endpoint(
         .since(location.as_ref())
         .or((is_stream && kind == EndpointKind::Source).then_some(SinceArgument::Last));
 
+    let copies = arguments.copies(location.as_ref(), is_stream);
     let disables_pushdown = arguments.disables_pushdown();
     let metadata = arguments.sink_flag("metadata");
     let deletion_vectors = arguments.sink_flag("deletion_vectors");
@@ -472,6 +476,7 @@ pub(crate) fn resolve_endpoint(
         per_batch,
         retract: values.contains_key("retract").then_some(retract),
         since,
+        copies,
         previous: false,
         disables_pushdown,
         is_unbounded,

@@ -410,35 +410,14 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             ViewKind::Source,
         );
 
-        let column = match &endpoint.since {
-            Some(SinceArgument::Column(column)) => Some(column),
-            _ => None,
-        };
-        // Without a location, the scenario has an error. It still needs the node, because ids are
-        // indexes.
-        let location = endpoint
-            .location
-            .clone()
-            .unwrap_or_else(|| DataLocation::new(String::new(), StorageFormat::parquet()));
         let kind = NodeKind::Source(SourceNode {
-            location,
             contract: entry.map(|entry| entry.binding),
             has_inferred_contract: !is_declared && writer.found().is_some(),
-            only_new: matches!(endpoint.since, Some(SinceArgument::Last)),
-            since: column.map(|since| runi_model::ir::IncrementalCursor {
-                column: since.name.clone(),
-                lookback: since.lookback,
-            }),
-            previous: endpoint.previous,
-            disables_pushdown: endpoint.disables_pushdown,
-            is_materialized_step: false,
-            is_confined_to_interval: false,
-            time_columns: Vec::new(),
-            lookahead: Lookahead::None,
+            ..source_node(&endpoint)
         });
 
         self.add_node(name, &cols, kind, source.range);
-        if let Some(since) = column {
+        if let Some(SinceArgument::Column(since)) = &endpoint.since {
             self.check_cursor(since);
         }
         self.endpoints.push(endpoint);
@@ -547,4 +526,41 @@ fn dbt_ref_target(sql: &str) -> Option<&str> {
         .rsplit(['\'', '"'])
         .nth(1)
         .filter(|_| !is_other_function)
+}
+
+/// The node of a source, without its contract.
+fn source_node(endpoint: &ResolvedEndpoint) -> SourceNode {
+    let cursor = match &endpoint.since {
+        Some(SinceArgument::Column(column)) => Some(runi_model::ir::IncrementalCursor {
+            column: column.name.clone(),
+            lookback: column.lookback,
+        }),
+        _ => None,
+    };
+
+    // Without a location, the scenario has an error. It still needs the node, because ids are
+    // indexes.
+    let location = endpoint
+        .location
+        .clone()
+        .unwrap_or_else(|| DataLocation::new(String::new(), StorageFormat::parquet()));
+
+    SourceNode {
+        location,
+        contract: None,
+        has_inferred_contract: false,
+        only_new: matches!(endpoint.since, Some(SinceArgument::Last)),
+        since: cursor,
+        copies: endpoint
+            .copies
+            .as_ref()
+            .map(|(policy, _)| *policy)
+            .unwrap_or_default(),
+        previous: endpoint.previous,
+        disables_pushdown: endpoint.disables_pushdown,
+        is_materialized_step: false,
+        is_confined_to_interval: false,
+        time_columns: Vec::new(),
+        lookahead: Lookahead::None,
+    }
 }

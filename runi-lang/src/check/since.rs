@@ -6,10 +6,11 @@ use super::api::RequirementKind;
 use super::column::{find, names};
 use super::scenario::ScenarioChecker;
 use super::sink_columns::key_of;
+use super::sinks::CheckedSink;
 use runi_model::contract::Mask;
 use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::ir::CursorLookback;
+use runi_model::ir::{CopyPolicy, CursorLookback, RowRoute, WriteMode};
 use runi_model::types::DataType;
 
 /// The value of `since=`.
@@ -68,6 +69,33 @@ impl ScenarioChecker<'_, '_> {
         };
         self.ctx
             .emit(connector_argument(since.span.clone(), message, help));
+    }
+
+    /// Rejects a `copies=` that would have no effect, because only appends look for copies.
+    pub(super) fn check_copy_policies(&self, sinks: &[CheckedSink]) {
+        // A sink with errors has no node, and must not cause a second error.
+        let may_append = |sink: &CheckedSink| {
+            let node = sink.node.as_ref();
+            node.is_none_or(|it| it.route != RowRoute::Invalid && it.mode == WriteMode::Append)
+        };
+        // A scenario that reads its own output may add each row to a total.
+        let appends = sinks.iter().any(may_append) || self.endpoints.iter().any(|it| it.previous);
+        if appends || sinks.is_empty() {
+            return;
+        }
+
+        let policies = self.endpoints.iter().filter_map(|it| it.copies.as_ref());
+        for (policy, span) in policies.filter(|(policy, _)| *policy != CopyPolicy::Load) {
+            self.ctx.emit(connector_argument(
+                span.clone(),
+                format!(
+                    "`copies={}` has no effect, because no sink appends",
+                    policy.name()
+                ),
+                "remove it; to keep an old file from replacing newer rows, give the `@key` an \
+                 `order=`",
+            ));
+        }
     }
 
     /// Requires the mask key if a source with `since=COLUMN` has sensitive columns, and returns its

@@ -215,6 +215,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
 
     checker.facts.alert_rows = add_alerts(checker, &mut checked.choices);
     masked_again::check_previous(checker, &checked.sinks);
+    checker.check_copy_policies(&checked.sinks);
     super::increments::check(checker, &mut checked.sinks, &inputs);
     super::stream_sinks::check(checker, &checked.sinks, &inputs);
     super::stream_updates::check(checker, &checked.sinks, &inputs);

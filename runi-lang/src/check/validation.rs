@@ -4,8 +4,8 @@ use super::ContractEntry;
 use super::column::{schema, sensitive_names};
 use super::sources::columns;
 use runi_model::ir::{
-    DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode, SourceNode,
-    SourceOrigin,
+    CopyPolicy, DataLocation, Lookahead, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode,
+    SourceNode, SourceOrigin,
 };
 use runi_model::scalar::Percent;
 use std::sync::Arc;
@@ -37,6 +37,7 @@ pub fn validation(
             location,
             contract: Some(Arc::clone(&entry.binding)),
             only_new: false,
+            copies: CopyPolicy::default(),
             since: None,
             previous: false,
             has_inferred_contract: false,

@@ -32,7 +32,7 @@ const TAGS: &[TagHelp] = &[
     ),
     tag_help(
         "source",
-        "type contract since lookback stream pushdown",
+        "type contract since lookback copies stream pushdown",
         "Reads a dataset, and checks it against a contract.",
     ),
     tag_help(
@@ -256,6 +256,7 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
         ("schedule", "after") => &["inputs"],
         ("resources", "priority") => &["low", "normal", "high"],
         ("source", "since") => &["last"],
+        ("source", "copies") => &["fail", "skip", "load"],
         ("sink", "on") => &["invalid"],
         ("sink", "mode") => &["overwrite", "append", "merge", "replace", "history"],
         ("source" | "sink", "compression") => &["auto", "none", "gzip", "zstd"],

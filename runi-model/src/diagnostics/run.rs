@@ -68,6 +68,8 @@ codes! {
     ROWS_AMBIGUOUS = "E0847", "ambiguous-rows", Error;
     /// A file was rewritten after `since=last` had read it, and cannot be loaded again.
     FILE_REWRITTEN = "E0848", "file-rewritten", Error;
+    /// A new file of a `since=last` source repeats records that a sink appends from another file.
+    FILE_COPIED = "E0854", "file-copied", Error;
     /// A driver and its executors cannot reach each other, or do not match.
     EXECUTORS_UNAVAILABLE = "E0880", "executors-unavailable", Error;
     /// A distributed job keeps failing for a reason other than its rows.

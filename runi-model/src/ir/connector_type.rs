@@ -150,6 +150,7 @@ pub fn is_default_argument(name: &str, value: &str) -> bool {
     matches!(
         (name, value),
         ("mode", "overwrite")
+            | ("copies", "fail")
             | ("pushdown", "true")
             | (
                 "metadata"

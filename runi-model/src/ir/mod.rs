@@ -404,6 +404,9 @@ pub struct SourceNode {
     /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_new: bool,
+    /// What `since=last` does with a file that repeats another one, if a sink appends.
+    #[serde(default, skip_serializing_if = "CopyPolicy::is_default")]
+    pub copies: CopyPolicy,
     /// The cursor of an incremental source, which leaves out the rows that earlier successful runs
     /// have read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -425,6 +428,38 @@ pub struct SourceNode {
     pub time_columns: Vec<String>,
     #[serde(default, skip_serializing_if = "Lookahead::is_none")]
     pub lookahead: Lookahead,
+}
+
+/// The value of `copies=`: what happens to a new file that repeats the records of another one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyPolicy {
+    /// The run fails.
+    #[default]
+    Fail,
+    /// It is skipped if the other file has its entire content. Any other copy fails the run.
+    Skip,
+    /// Its rows are new.
+    Load,
+}
+
+impl CopyPolicy {
+    pub const ALL: [Self; 3] = [Self::Fail, Self::Skip, Self::Load];
+
+    /// The value as it is written in a source.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Fail => "fail",
+            Self::Skip => "skip",
+            Self::Load => "load",
+        }
+    }
+
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// How far beyond its end an interval reads a source.

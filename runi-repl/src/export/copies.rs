@@ -12,7 +12,7 @@ use runi_model::name::slug;
 use runi_model::sql::readable_name;
 
 /// The incremental source arguments. A session reads all rows, so the export drops them.
-const INCREMENTAL_ARGUMENTS: &[&str] = &["since", "lookback"];
+const INCREMENTAL_ARGUMENTS: &[&str] = &["since", "lookback", "copies"];
 
 /// The arguments of a sink that a source also has.
 const SHARED_ARGUMENTS: &[&str] = &[

@@ -69,7 +69,8 @@ fn every_argument_of_a_sink_is_compared() {
 
 #[test]
 fn every_argument_of_a_source_is_compared() {
-    let cases: [(&str, Argument<'_>); 9] = [
+    let cases: [(&str, Argument<'_>); 10] = [
+        (", since=last", ("copies", ["\"skip\"", "\"load\""], "W010")),
         ("", ("since", ["\"at\"", "\"made\""], "W010")),
         ("", ("since", ["\"at\"", "\"last\""], "W010")),
         (", since=at", ("lookback", ["\"3d\"", "\"1h\""], "W010")),

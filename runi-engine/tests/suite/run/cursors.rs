@@ -519,11 +519,10 @@ fn copied_log() -> Fixture {
 #[test]
 fn the_copy_of_a_log_is_not_appended_before_or_after_the_truncation() {
     let fixture = copied_log();
-    let message = ["E0848", "`in/a1.csv` starts with", "from `in/a.csv`"];
+    let message = ["E0854", "`in/a1.csv` repeats the content of `in/a.csv`"];
     fixture.run_all().fails().errors_contain(&message);
 
-    write(&fixture, "4,,1\n");
-    fixture.run_all().fails().errors_contain(&message);
+    assert_fails(&fixture, "4,,1\n", "E0848");
     assert_eq!(stored(&fixture, "id"), [1, 2]);
 
     // The recovery from the error's page.
@@ -572,72 +571,7 @@ fn a_copy_is_recognized_if_it_was_empty_in_the_last_run() {
     load(&fixture, "1,,1\n");
 
     fixture.write("in/a1.csv", "id,at,v\n1,,1\n2,,1\n");
-    assert_fails(&fixture, "1,,1\n2,,1\n", "E0848");
-}
-
-#[test]
-fn a_file_that_only_looks_like_a_copy_is_appended_in_the_next_run() {
-    let fixture = fixture("", "since=last", "append");
-    load(&fixture, "0,,1\n");
-    fixture.write("in/b.csv", "id,at,v\n0,,1\n2,,1\n");
-    assert_fails(&fixture, "0,,1\n1,,1\n", "E0848");
-
-    for (old, new) in [("in/b.csv", "b.csv"), ("b.csv", "in/b.csv")] {
-        std::fs::rename(fixture.path(old), fixture.path(new)).unwrap();
-        fixture.run(1);
-    }
-    assert_eq!(stored(&fixture, "id"), [0, 0, 1, 2]);
-}
-
-#[test]
-fn snapshots_that_start_with_each_other_are_appended() {
-    let fixture = fixture("", "since=last", "append");
-    load(&fixture, "1,,1\n");
-
-    fixture.write("in/b.csv", "id,at,v\n1,,1\n2,,1\n");
-    fixture.run(1);
-    assert_eq!(stored(&fixture, "id"), [1, 1, 2]);
-}
-
-#[test]
-fn a_log_may_start_with_the_same_record_as_its_renamed_predecessor() {
-    let fixture = fixture("", "since=last", "append");
-    load(&fixture, "0,,1\n");
-    let metadata = fixture.path("in/a.csv").metadata().unwrap();
-    if metadata.created().is_err() {
-        return test_support::skip("the file system does not record birth times");
-    }
-
-    std::fs::write(fixture.path("in/a.csv"), "id,at,v\n0,,1\n1,,1\n").unwrap();
-    std::fs::rename(fixture.path("in/a.csv"), fixture.path("in/a1.csv")).unwrap();
-    load(&fixture, "0,,1\n2,,1\n");
-    assert_eq!(stored(&fixture, "id"), [0, 0, 1, 2]);
-}
-
-#[test]
-fn a_file_that_is_compressed_after_it_was_appended_is_not_appended_again() {
-    let fixture = fixture("", "since=last", "append");
-    fixture.replace("features/load.dsl", "in/*.csv", "in");
-    let compress = |path: &str, rows: &str| {
-        let text = format!("id,at,v\n{rows}");
-        fixture.write(path, zstd::encode_all(text.as_bytes(), 0).unwrap());
-    };
-    load(&fixture, "1,,1\n");
-
-    compress("in/b.csv.zst", "2,,1\n");
-    fixture.run(1);
-    assert_eq!(stored(&fixture, "id"), [1, 2]);
-
-    std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
-    for rows in ["1,,1\n3,,1\n", "1,,1\n"] {
-        compress("in/old.csv.zst", rows);
-        let message = ["E0848", "`in/old.csv.zst` is a compressed copy"];
-        fixture.run_all().fails().errors_contain(&message);
-    }
-
-    fixture.request().accept_gaps().run().succeeds();
-    fixture.run(1);
-    assert_eq!(stored(&fixture, "id"), [1, 2]);
+    assert_fails(&fixture, "1,,1\n2,,1\n", "E0854");
 }
 
 #[test]
@@ -787,17 +721,6 @@ fn each_source_recognizes_the_renamed_files_that_it_has_read() {
     std::fs::rename(fixture.path("in/c.csv"), fixture.path("in/a4.csv")).unwrap();
     fixture.run(1);
     assert_eq!(stored(&fixture, "id"), [1, 2, 3, 10, 20, 30]);
-}
-
-#[test]
-fn a_new_file_with_known_content_is_appended_with_a_notice() {
-    let fixture = fixture("", "since=last", "append");
-    load(&fixture, "1,,1\n");
-
-    fixture.write("in/b.csv", "id,at,v\n1,,1\n");
-    std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
-    assert!(fixture.run(1).notices.concat().contains("the same content"));
-    assert_eq!(stored(&fixture, "id"), [1, 1]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod batches;
 mod bounds;
 mod chains;
 mod checkpoints;
+mod copies;
 mod cursors;
 mod datasets;
 mod deletion_vectors;

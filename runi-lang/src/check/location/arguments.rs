@@ -12,8 +12,9 @@ use runi_model::diagnostics::workspace::{LITERAL_SECRET, literal_secret};
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
-    CONNECTOR_TYPES, Compression, ConnectorType, CsvDialect, CursorLookback, DataLocation,
-    DatabaseSystem, OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme, userinfo,
+    CONNECTOR_TYPES, Compression, ConnectorType, CopyPolicy, CsvDialect, CursorLookback,
+    DataLocation, DatabaseSystem, OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme,
+    userinfo,
 };
 use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
@@ -597,6 +598,34 @@ impl EndpointArguments<'_, '_> {
         }))
     }
 
+    /// `copies=` of a source.
+    pub(super) fn copies(
+        &mut self,
+        location: Option<&DataLocation>,
+        is_stream: bool,
+    ) -> Option<(CopyPolicy, DiagnosticSpan)> {
+        let value = self.values.get("copies").cloned();
+        let value = value.filter(|_| self.kind == EndpointKind::Source)?;
+
+        let reads_new_files = self.values.get("since").is_some_and(|it| it.text == "last")
+            && !is_stream
+            && location.is_none_or(|location| !location.format.is_table());
+        if !reads_new_files {
+            let message = "`copies=` only applies to files that are read with `since=last`, and \
+                           not as a stream";
+            self.report(value.span, message.to_owned(), "remove `copies=`");
+            return None;
+        }
+
+        let mut policies = CopyPolicy::ALL.into_iter();
+        let Some(policy) = policies.find(|it| it.name() == value.text) else {
+            let message = format!("`copies=` cannot be `{}`", value.text);
+            self.report(value.span, message, "write `fail`, `skip` or `load`");
+            return None;
+        };
+        Some((policy, value.span))
+    }
+
     /// `time_travel=` of a sink with a Delta table.
     pub(super) fn time_travel(&mut self, location: Option<&DataLocation>) -> Option<Duration> {
         location
@@ -814,7 +843,9 @@ impl EndpointArguments<'_, '_> {
             .unwrap_or_default();
 
         let mut known: Vec<&str> = match self.kind {
-            EndpointKind::Source => vec!["type", "contract", "since", "lookback", "stream"],
+            EndpointKind::Source => {
+                vec!["type", "contract", "since", "lookback", "copies", "stream"]
+            }
             EndpointKind::Sink => vec![
                 "type",
                 "contract",

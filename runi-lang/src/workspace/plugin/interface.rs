@@ -23,6 +23,7 @@ const RESERVED: &[&str] = &[
     "contract",
     "since",
     "lookback",
+    "copies",
     "stream",
     "on",
     "name",
