@@ -862,6 +862,28 @@ fn a_damaged_database_of_a_removed_sink_does_not_hide_another_one() {
 }
 
 #[test]
+fn only_a_removed_output_that_cannot_be_checked_is_assumed_deleted() {
+    let sink = |file: &str| {
+        format!("@sink(type=sqlite, path=\"{file}\", table=rows, contract=Readable, mode=append)")
+    };
+    let space = table_of(&["a.db", "kept.db"].map(sink).join("\n  "));
+    space.replace("features/shop.dsl", &sink("a.db"), "");
+    let erase = |path| space.runi(&["privacy", "erase", ANN, "--yes", "--assume-deleted", path]);
+
+    erase("sqlite://a.db")
+        .exits(1)
+        .stdout_has(&["no sink names now: `sqlite://a.db/rows`"]);
+
+    space.write("a.db", "not a database, but long enough for a header");
+    for path in ["sqlite://a", "sqlite://"] {
+        erase(path).exits(1).stdout_has(&["cannot be checked"]);
+    }
+    for path in ["sqlite://a.db/", "sqlite://a.db/rows"] {
+        erase(path).exits(0).stdout_has(&["`sqlite://a.db/rows`"]);
+    }
+}
+
+#[test]
 fn an_erasure_proceeds_with_a_damaged_run_log_and_reports_it() {
     let log = ".runi/runs/log.jsonl";
     let damage_line = |space: &Space| space.write(log, space.text(log).replacen('{', "?", 1));

@@ -20,12 +20,16 @@ use std::path::Path;
 /// The number of paths that one problem names. A sink can have a file for each interval.
 const MAX_LISTED_PATHS: usize = 3;
 
+const ASSUME_DELETED: &str =
+    "if you have verified that the data is gone, pass its path to `--assume-deleted`";
+
 /// Messages about the outputs that may have the subject's rows.
 #[derive(Default)]
 pub(super) struct Leftovers {
-    /// The outputs that still exist, and the parts of the run log that cannot be read.
+    /// The outputs that still exist or cannot be checked, and the parts of the run log that cannot
+    /// be read.
     pub(super) not_reached: Vec<String>,
-    /// The outputs that cannot be checked, for example because their connection was removed too.
+    /// The outputs that cannot be checked, but that the user has declared deleted.
     pub(super) not_searched: Vec<String>,
 }
 
@@ -67,11 +71,13 @@ impl<'t, 'a> SearchedSource<'t, 'a> {
     }
 }
 
-/// `pipelines` are all those of the environment. Also sets [`ErasureTarget::is_former_output`].
+/// `pipelines` are all those of the environment. For `assumed_deleted`, see
+/// [`super::ErasureRequest::assumed_deleted`]. Also sets [`ErasureTarget::is_former_output`].
 pub(super) fn leftover_outputs(
     environment: &str,
     pipelines: &[&Pipeline],
     targets: &mut [ErasureTarget<'_>],
+    assumed_deleted: &[String],
     options: &RunOptions,
 ) -> Leftovers {
     let is_searched = |target: &ErasureTarget<'_>| target.columns().next().is_some();
@@ -108,9 +114,9 @@ pub(super) fn leftover_outputs(
         )),
     }
 
-    let mut failed_stores = BTreeSet::new();
+    let mut failed_scopes = BTreeSet::new();
     for (scenario, paths) in written {
-        let (mut existing, mut unverified) = (Vec::new(), Vec::new());
+        let (mut existing, mut unverified, mut assumed) = (Vec::new(), Vec::new(), Vec::new());
         for path in paths {
             let pattern = LocationPattern::new(&path);
             if covered.iter().any(|it| it.overlaps(&pattern)) {
@@ -125,27 +131,27 @@ pub(super) fn leftover_outputs(
                 continue;
             }
 
-            // A store that is down would time out once for each of its objects.
-            let store = store_of(&path).to_owned();
+            // A store that is down would time out once for each of its objects. An expected failure
+            // says nothing about the rest of the store.
+            let waiver = assumed_deleted
+                .iter()
+                .find_map(|it| covering_prefix(it, &path));
+            let scope = waiver.unwrap_or_else(|| store_of(&path)).to_owned();
             let location =
-                remote_location(&path, pipelines).filter(|_| !failed_stores.contains(&store));
-            match location.map(|location| has_data(&location, options)) {
+                remote_location(&path, pipelines).filter(|_| !failed_scopes.contains(&scope));
+            let found = location.map(|location| has_data(&location, options));
+            if matches!(found, Some(Err(_))) {
+                failed_scopes.insert(scope);
+            }
+
+            match found {
                 Some(Ok(true)) => existing.push(path),
                 Some(Ok(false)) => {}
-                Some(Err(error)) => {
-                    failed_stores.insert(store);
-                    // A bucket or its credentials may be gone for good. A database is local, or
-                    // still in use.
-                    let section = if is_bucket(&path) {
-                        &mut leftovers.not_searched
-                    } else {
-                        &mut leftovers.not_reached
-                    };
-                    section.push(format!(
-                        "`{path}`, which an earlier run of `{scenario}` wrote, and which cannot be \
-                         checked: {error}"
-                    ));
-                }
+                _ if waiver.is_some() => assumed.push(path),
+                Some(Err(error)) => leftovers.not_reached.push(format!(
+                    "`{path}`, which an earlier run of `{scenario}` wrote, and which cannot be \
+                     checked: {error}; {ASSUME_DELETED}"
+                )),
                 None => unverified.push(path),
             }
         }
@@ -160,13 +166,28 @@ pub(super) fn leftover_outputs(
             ));
         }
         if !unverified.is_empty() {
-            leftovers.not_searched.push(format!(
-                "{}, which an earlier run of `{scenario}` wrote, and which may still exist",
+            leftovers.not_reached.push(format!(
+                "{}, which an earlier run of `{scenario}` wrote, and which may still exist; erase \
+                 again with the sink of that run, or, {ASSUME_DELETED}",
                 abbreviate(&unverified)
+            ));
+        }
+        if !assumed.is_empty() {
+            leftovers.not_searched.push(format!(
+                "{}, which an earlier run of `{scenario}` wrote, and which `--assume-deleted` names",
+                abbreviate(&assumed)
             ));
         }
     }
     leftovers
+}
+
+/// Returns `prefix` if it is `path` or a parent of it. It must at least name the store, so that
+/// `s3://$UNSET` covers nothing.
+fn covering_prefix<'a>(prefix: &'a str, path: &str) -> Option<&'a str> {
+    let prefix = prefix.trim_end_matches('/');
+    let is_above = path == prefix || parents(path).any(|parent| parent == prefix);
+    (is_above && prefix.len() >= store_of(path).len()).then_some(prefix)
 }
 
 /// The bucket of an object, or the database of a table.

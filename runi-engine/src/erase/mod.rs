@@ -60,6 +60,9 @@ pub struct ErasureRequest {
     /// Deletes the rows that reveal the subject's keys even if a target that needs those keys was
     /// unreachable.
     pub keeps_going: bool,
+    /// The outputs of removed sinks that are known to be gone, by their paths in the report or a
+    /// parent of those. It only applies to outputs that the erasure cannot check.
+    pub assumed_deleted: Vec<String>,
     pub is_preview: bool,
     /// Downstream scenarios whose outputs are not erased. They must still learn that their inputs
     /// have only lost rows, and are not new data.
@@ -149,7 +152,13 @@ pub fn erase(
         .map(|pipeline| pipeline.environment.clone())
         .unwrap_or_default();
     let all_pipelines = Vec::from_iter(pipelines.iter().chain(&request.other_readers));
-    let leftovers = leftover_outputs(&environment, &all_pipelines, &mut targets, options);
+    let leftovers = leftover_outputs(
+        &environment,
+        &all_pipelines,
+        &mut targets,
+        &request.assumed_deleted,
+        options,
+    );
     not_reached.extend(leftovers.not_reached);
 
     let searches = erasure.search(&targets)?;

@@ -237,7 +237,7 @@ def test_the_output_of_a_removed_sink_is_reported_until_it_is_deleted(
     assert "an earlier run" not in workspace.run(*erase)
 
 
-def test_an_unreachable_output_of_a_removed_sink_is_named(workspace):
+def test_an_unreachable_output_of_a_removed_sink_is_not_reached(workspace):
     header, path = "id,email,note,tier\n", "s3://bucket/erasure/removed.csv"
     sink = f'  @sink(type=csv, path="{path}", contract=Customer)\n'
     workspace.write("in/customers.csv", f"{header}{ID},{EMAIL},,7\n")
@@ -247,8 +247,10 @@ def test_an_unreachable_output_of_a_removed_sink_is_named(workspace):
     workspace.write("in/customers.csv", header)
     workspace.write("features/shop.dsl", KEPT)
     workspace.env["AWS_SECRET_ACCESS_KEY"] = "revoked"
-    output = workspace.run("privacy", "erase", f"Customer.email={EMAIL}", "--yes")
+    erase = ["privacy", "erase", f"Customer.email={EMAIL}", "--yes"]
+    output = workspace.run(*erase, exit=1)
     assert path in output and "cannot be checked" in " ".join(output.split())
+    assert path in workspace.run(*erase, "--assume-deleted", "s3://bucket")
 
 
 REPLAY = """Feature: Replay

@@ -49,6 +49,10 @@ pub(crate) struct EraseArgs {
     /// unreachable
     #[arg(long)]
     pub keep_going: bool,
+    /// Treat a removed sink's output as deleted if it cannot be checked; a bucket or database
+    /// covers all outputs in it
+    #[arg(long, value_name = "PATH")]
+    pub assume_deleted: Vec<String>,
     #[command(flatten)]
     pub remote: RemoteJobArgs,
     /// Herd to erase from, if the workspace spans several
@@ -128,6 +132,7 @@ pub(crate) fn run_job(
         with: erasure.with.iter().cloned().collect(),
         is_one_person: erasure.one_person,
         keeps_going: erasure.keep_going,
+        assumed_deleted: erasure.assume_deleted.clone(),
         is_preview: !erasure.yes,
         other_readers,
     };
@@ -294,6 +299,7 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
         with: args.with.clone(),
         one_person: args.one_person,
         keep_going: args.keep_going,
+        assume_deleted: args.assume_deleted.clone(),
         yes: args.yes,
     })
 }

@@ -26,6 +26,7 @@ fn an_interrupted_erasure_returns_a_partial_report() {
         with: BTreeSet::new(),
         is_one_person: true,
         keeps_going: false,
+        assumed_deleted: Vec::new(),
         is_preview: false,
         other_readers: Vec::new(),
     };
