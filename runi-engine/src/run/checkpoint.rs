@@ -42,6 +42,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 
+/// The number of skipped copies that the notices of one run name. The others are counted.
+const MAX_NAMED_COPIES: usize = 20;
+
 /// The maximum decompressed size, which guards against corrupt or malicious checkpoints. It is
 /// enough for about five million files.
 const MAX_BYTES: u64 = 1 << 30;
@@ -732,9 +735,13 @@ impl ResumePoint {
         }
 
         let inputs = record.inputs.iter();
-        let copies = inputs.filter(|it| self.read.is_skipped_copy(it)).count();
-        if copies > 0 {
-            let notice = format!("`copies=skip` ignored {copies} of the new files");
+        let mut copies = inputs.filter_map(|it| self.read.describe_skipped_copy(it));
+        for copy in copies.by_ref().take(MAX_NAMED_COPIES) {
+            record.notices.push(format!("`copies=skip` ignored {copy}"));
+        }
+        let more = copies.count();
+        if more > 0 {
+            let notice = format!("`copies=skip` ignored {more} more of the new files");
             record.notices.push(notice);
         }
 

@@ -203,8 +203,17 @@ pub struct ReadBefore {
 #[derive(Debug)]
 struct CopyCheck {
     head: StoredHead,
-    /// Why the file must not be loaded, unless it turns out to have no records.
-    problem: Option<String>,
+    /// Only applies if the file turns out to have records.
+    verdict: CopyVerdict,
+}
+
+#[derive(Debug)]
+enum CopyVerdict {
+    NoCopy,
+    /// [`CopyPolicy::Skip`] ignores the file. Has the name of its original, for messages.
+    Redundant(String),
+    /// The file must not be loaded. Has the problem and its first remedies.
+    Rejected(String),
 }
 
 /// The stamps that move to other names, because their files were renamed since the last run.
@@ -279,17 +288,6 @@ enum FileState<'a> {
     Changed(&'a FileStamp),
 }
 
-impl FileState<'_> {
-    /// Whether no record was read from the file yet.
-    fn is_unread(&self) -> bool {
-        match self {
-            Self::New => true,
-            Self::Unchanged => false,
-            Self::Changed(stamp) => stamp.records == 0,
-        }
-    }
-}
-
 /// Which records of a listed file are new.
 enum Content {
     New,
@@ -297,6 +295,8 @@ enum Content {
     Rewritten,
     /// Those after this many.
     NewAfter(u64),
+    /// None of them, but the file is read so that the checkpoint stores its current state.
+    Skipped,
     Old,
 }
 
@@ -373,17 +373,22 @@ impl ReadBefore {
         }
 
         self.follow_renames(spec, &mut compared, &rewrites)?;
-        let copies = self.detect_copies(spec, &mut compared, decompress)?;
 
         let mut listed = Vec::with_capacity(compared.len());
         for (file, state) in compared {
             let content = match state {
-                _ if copies.contains(&file.name) => Content::NewAfter(u64::MAX),
                 FileState::Unchanged => Content::Old,
                 FileState::Changed(stamp) => self.classify_change(spec, &file, stamp)?,
                 FileState::New => Content::New,
             };
             listed.push((file, content));
+        }
+
+        let copies = self.detect_copies(spec, &listed, decompress)?;
+        for (file, content) in &mut listed {
+            if copies.contains(&file.name) {
+                *content = Content::Skipped;
+            }
         }
 
         let first_reread = self.plan_later_files(spec, &listed);
@@ -394,6 +399,7 @@ impl ReadBefore {
             let records = match content {
                 Content::New | Content::Rewritten => None,
                 Content::NewAfter(records) => Some(records),
+                Content::Skipped => Some(u64::MAX),
                 Content::Old if is_redelivered => Some(u64::MAX),
                 Content::Old => {
                     if lock(&self.confirmed).contains_key(&file.name) {
@@ -583,8 +589,8 @@ impl ReadBefore {
         let check = checks
             .get(file.path.as_str())
             .and_then(|it| it.get(&file.name));
-        let problem = check.and_then(|check| check.problem.as_ref());
-        let Some(problem) = problem.filter(|_| file.rows > 0) else {
+        let verdict = check.filter(|_| file.rows > 0).map(|it| &it.verdict);
+        let Some(CopyVerdict::Rejected(problem)) = verdict else {
             return Ok(());
         };
 
@@ -598,20 +604,22 @@ impl ReadBefore {
             message: format!(
                 "source `{}`: {problem}. If its rows are new, add `copies=load`. To never load the \
                  current content of each file that has this error, run \
-                 `runi run {scenario} --accept-gaps`",
+                 `runi run {scenario} --accept-gaps`, which also accepts any other gap of that run",
                 file.name
             ),
         })
     }
 
-    /// Whether [`CopyPolicy::Skip`] has dropped the records of a file that this run has read.
-    pub fn is_skipped_copy(&self, file: &FileRecord) -> bool {
+    /// Names a file of this run and its original, if [`CopyPolicy::Skip`] has dropped its records.
+    pub fn describe_skipped_copy(&self, file: &FileRecord) -> Option<String> {
         let checks = lock(&self.copy_checks);
-        let check = checks
-            .get(file.path.as_str())
-            .and_then(|it| it.get(&file.name));
-        file.rows > 0
-            && check.is_some_and(|it| it.head.fingerprint.is_none() && it.problem.is_none())
+        let check = checks.get(file.path.as_str())?.get(&file.name)?;
+        let CopyVerdict::Redundant(original) = &check.verdict else {
+            return None;
+        };
+
+        let path = self.privacy.shown_path(&file.name, &file.path);
+        (file.rows > 0).then(|| format!("`{path}`, whose content is in {original}"))
     }
 
     fn skip(&self, source: &str, path: &str) {
@@ -844,37 +852,29 @@ impl ReadBefore {
     }
 
     /// Returns the paths of the `files` that repeat the records of another file. None of their rows
-    /// are delivered. A skipped copy that has changed becomes a new file.
+    /// are delivered.
     fn detect_copies<'f>(
         &self,
         spec: &SourceSpec<'_>,
-        files: &'f mut [ComparedFile<'_>],
+        files: &'f [(DataFile, Content)],
         decompress: Decompress<'_>,
     ) -> Result<HashSet<Arc<str>>, StorageError> {
-        for (_, state) in files.iter_mut() {
-            if let FileState::Changed(stamp) = state
-                && let Some(head) = self.stored_head(spec, stamp)
-                && head.fingerprint.is_none()
-            {
-                *state = FileState::New;
-            }
-        }
-
         let policy = self.on_copy.get(spec.name).copied();
         let Some(policy) = policy.filter(|policy| *policy != CopyPolicy::Load) else {
             return Ok(HashSet::new());
         };
 
-        let read_head = |(file, state): &'f ComparedFile<'_>| {
+        let read_head = |(file, content): &'f (DataFile, Content)| {
             Ok(ChangedFile {
                 file,
                 head: FileHead::read(spec, file, decompress)?,
-                is_unread: state.is_unread(),
+                is_unread: matches!(content, Content::New),
             })
         };
+        // A skipped file delivers no rows, so it cannot be the original of another one.
         let changed: Vec<Result<_, StorageError>> = files
             .par_iter()
-            .filter(|(_, state)| !matches!(state, FileState::Unchanged))
+            .filter(|(_, content)| !matches!(content, Content::Old | Content::Skipped))
             .map(read_head)
             .collect();
         let changed = changed.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -883,9 +883,9 @@ impl ReadBefore {
         let skips = policy == CopyPolicy::Skip;
         for ChangedFile { file, head, .. } in &changed {
             let original = copies.get(&*file.name).copied();
-            let problem = original
-                .filter(|original| !(skips && original.contains_copy))
-                .map(|original| self.describe_copy(spec, file, original));
+            let verdict = original.map_or(CopyVerdict::NoCopy, |original| {
+                self.judge_copy(spec, file, original, policy)
+            });
 
             // The same content can be compressed to other bytes, which only matters for skipping.
             let mut digest = None;
@@ -898,7 +898,7 @@ impl ReadBefore {
                 fingerprint: original.is_none().then_some(head.whole),
                 digest,
             };
-            self.record_copy_check(file, CopyCheck { head, problem });
+            self.record_copy_check(file, CopyCheck { head, verdict });
         }
         Ok(copies.into_keys().map(Arc::from).collect())
     }
@@ -936,19 +936,22 @@ impl ReadBefore {
         })
     }
 
-    /// The problem with a copy, and its first remedies.
-    fn describe_copy(
+    fn judge_copy(
         &self,
         spec: &SourceSpec<'_>,
         file: &DataFile,
         original: Original<'_>,
-    ) -> String {
+        policy: CopyPolicy,
+    ) -> CopyVerdict {
         let path = self.privacy.shown_path(spec.name, &file.name);
         let name = if Self::is_hidden(original.name) || original.name == &*file.name {
             "an earlier file".to_owned()
         } else {
             format!("`{}`", self.privacy.shown_path(spec.name, original.name))
         };
+        if policy == CopyPolicy::Skip && original.contains_copy {
+            return CopyVerdict::Redundant(name);
+        }
 
         let (relation, remedy) = if original.contains_copy {
             (
@@ -961,7 +964,9 @@ impl ReadBefore {
                 "If it is a copy, move it away or remove the repeated records",
             )
         };
-        format!("`{path}` {relation} {name}, so rows would be appended twice. {remedy}")
+        CopyVerdict::Rejected(format!(
+            "`{path}` {relation} {name}, so rows would be appended twice. {remedy}"
+        ))
     }
 
     /// See [`Self::groups_by_file`].
@@ -976,7 +981,11 @@ impl ReadBefore {
         file: &DataFile,
         stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
-        if stamp.records == 0 {
+        let was_skipped_copy = self
+            .stored_head(spec, stamp)
+            .is_some_and(|head| head.fingerprint.is_none());
+
+        if stamp.records == 0 || was_skipped_copy {
             Ok(Content::New)
         } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
             Ok(Content::NewAfter(stamp.records))
@@ -1002,15 +1011,10 @@ impl ReadBefore {
                     let mut head = stored.clone();
                     spec.name.clone_into(&mut head.source);
                     head.digest.get_or_insert_with(|| stamp.digest.clone());
-                    self.record_copy_check(
-                        file,
-                        CopyCheck {
-                            head,
-                            problem: None,
-                        },
-                    );
+                    let verdict = CopyVerdict::NoCopy;
+                    self.record_copy_check(file, CopyCheck { head, verdict });
                 }
-                Ok(Content::NewAfter(u64::MAX))
+                Ok(Content::Skipped)
             }
             RewritePolicy::Reject { scenario } => Err(StorageError::External {
                 code: FILE_REWRITTEN.id,

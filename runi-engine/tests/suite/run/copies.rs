@@ -196,6 +196,64 @@ fn new_files_are_compared_with_the_delivered_content_of_a_skipped_rewrite() {
 }
 
 #[test]
+fn a_rewrite_that_is_skipped_in_the_same_run_is_not_an_original() {
+    for arguments in ["", ", copies=skip"] {
+        let fixture = fixture(arguments);
+        fixture.write("in/a.csv", csv(0..2));
+        fixture.run(1);
+
+        fixture.write("in/a.csv", csv(5..7));
+        fixture.write("in/resent.csv", csv(5..7));
+        fixture.request().accept_gaps().run().succeeds();
+        assert_eq!(stored(&fixture), [0, 1, 5, 6], "{arguments}");
+    }
+}
+
+#[test]
+fn a_run_names_the_skipped_copies_up_to_a_limit() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/whole.csv", csv(0..2));
+    for copy in 0..23 {
+        fixture.write(&format!("in/{copy:02}.csv"), csv(0..1));
+    }
+
+    let notices = fixture.run(1).notices;
+    assert_eq!(notices.len(), 21, "{notices:#?}");
+    assert_eq!(
+        [&notices[0], &notices[20]],
+        [
+            "`copies=skip` ignored `in/00.csv`, whose content is in `in/whole.csv`",
+            "`copies=skip` ignored 3 more of the new files"
+        ]
+    );
+}
+
+#[test]
+fn messages_about_copies_hide_sensitive_paths() {
+    let fixture = fixture("");
+    fixture.write(
+        "contracts/item.contract",
+        "Contract: Item\n  id int64 @required\n  name string @pii(name) @mask(redact)\n",
+    );
+    for path in ["in/name=Ann/a.csv", "in/name=Ann/b.csv"] {
+        fixture.write(path, csv(0..2));
+    }
+
+    let error = fixture.outcome(1).error.unwrap();
+    assert_eq!(error.code(), "E0854", "{error}");
+    assert!(!error.to_string().contains("Ann"), "{error}");
+
+    fixture.replace(FEATURE, "since=last", "since=last, copies=skip");
+    let notices = fixture.run(1).notices.concat();
+    assert!(notices.contains("`copies=skip` ignored"), "{notices}");
+    assert!(!notices.contains("Ann"), "{notices}");
+
+    fixture.write("in/name=Ann/c.csv", csv(0..2));
+    fixture.run(1);
+    assert_eq!(stored(&fixture), [0, 1]);
+}
+
+#[test]
 fn a_source_recognizes_copies_after_its_name_and_path_have_changed() {
     let fixture = fixture("");
     fixture.write("in/a.csv", csv(0..2));
