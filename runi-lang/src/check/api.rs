@@ -166,6 +166,8 @@ pub struct CheckedFeature {
     pub requirements: Vec<RunRequirement>,
     /// One per [unit](crate::ast::FeatureFile::units), in order.
     pub scenarios: Vec<ScenarioFacts>,
+    /// The reusable steps that the scenarios use.
+    pub used_steps: BTreeSet<StepKey>,
 }
 
 /// Facts about a scenario for selectors, reports and the checks across scenarios.

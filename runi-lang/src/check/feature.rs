@@ -36,6 +36,7 @@ pub fn check_feature(
         let errors_before = ctx.error_count();
         let mut whole = CheckedScenario::new(&ctx, file, scenario);
         checked.requirements.append(&mut whole.checker.requirements);
+        checked.used_steps.append(&mut whole.checker.used_steps);
 
         let mut units = check_parts(&whole, errors_before, &mut checked.requirements);
         let facts = whole.into_facts();

@@ -1,7 +1,9 @@
 //! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in
 //! order.
 
-use super::api::{ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts};
+use super::api::{
+    ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts, StepKey,
+};
 use super::choices::RowChoices;
 use super::column::{TracedColumn, schema, sensitive_names};
 use super::ctx::CheckContext;
@@ -70,6 +72,8 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     /// The index in `views` of each step.
     pub(crate) step_views: Vec<usize>,
     pub(crate) step_facts: Vec<StepFacts>,
+    /// The reusable steps that the scenario uses.
+    pub(crate) used_steps: BTreeSet<StepKey>,
     /// The id of a node is its index.
     pub(crate) nodes: Vec<PipelineNode>,
     /// The data of each source.
@@ -126,6 +130,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             views: Vec::new(),
             step_views: Vec::new(),
             step_facts: Vec::new(),
+            used_steps: BTreeSet::new(),
             nodes: Vec::new(),
             endpoints: Vec::new(),
             requirements: Vec::new(),

@@ -340,6 +340,8 @@ impl ScenarioChecker<'_, '_> {
 
     fn reusable_step(&mut self, step: &StepUse, input: usize) -> Option<TypedStep> {
         let entry = find_definition(self.ctx, self.file, self.scenario, step)?;
+        self.used_steps.insert(entry.key.clone());
+
         let view = self.views.get(input)?;
         if view.is_broken {
             return None;

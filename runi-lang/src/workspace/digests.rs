@@ -4,8 +4,7 @@
 use super::index::ItemDigest;
 use super::links::DiskLinks;
 use super::{Workspace, cache};
-use crate::check::{ScenarioFacts, SensitiveColumns, WorkspaceLookup};
-use crate::db::LookupDependency;
+use crate::check::{ScenarioFacts, SensitiveColumns, StepKey, WorkspaceLookup};
 use std::collections::BTreeMap;
 
 impl Workspace {
@@ -23,24 +22,24 @@ impl Workspace {
             .update(blake3::hash(self.settings.text.as_bytes()).as_bytes());
 
         // A check sees only the signatures of steps, but a pipeline has their bodies.
-        let bodies = |name: &str| {
+        let body_digest = |step: &StepKey| {
+            let text = self.text(&step.path).unwrap_or_default();
+            let body = lookup
+                .step_body(step)
+                .and_then(|body| text.get(std::ops::Range::<usize>::from(body.range)))
+                .unwrap_or(&text);
+            let looked_up = self
+                .files
+                .get(&step.path)
+                .map(|file| file.dependency_digests.as_flattened());
+
             let mut hasher = blake3::Hasher::new();
-            for step in lookup.steps(name) {
-                let text = self.text(&step.key.path).unwrap_or_default();
-                let body = lookup.step_body(&step.key);
-                let body = body
-                    .and_then(|body| text.get(std::ops::Range::<usize>::from(body.range)))
-                    .unwrap_or(&text);
-                let looked_up = self
-                    .files
-                    .get(&step.key.path)
-                    .map(|file| file.dependency_digests.as_flattened());
-                hasher
-                    .update(body.as_bytes())
-                    .update(looked_up.unwrap_or_default());
-            }
+            hasher
+                .update(body.as_bytes())
+                .update(looked_up.unwrap_or_default());
             cache::digest(&hasher)
         };
+
         let mut steps = BTreeMap::new();
         let mut digests = BTreeMap::new();
         for (path, file) in self.files.iter().filter(|(path, _)| path.ends_with(".dsl")) {
@@ -48,10 +47,8 @@ impl Workspace {
             hasher
                 .update(&file.hash)
                 .update(file.dependency_digests.as_flattened());
-            for dependency in &file.check.dependencies {
-                if let LookupDependency::Steps(name) = dependency {
-                    hasher.update(steps.entry(name).or_insert_with(|| bodies(name)));
-                }
+            for step in &file.check.checked.used_steps {
+                hasher.update(steps.entry(step).or_insert_with(|| body_digest(step)));
             }
             // The contract of another scenario can make a column sensitive.
             for source in file

@@ -158,3 +158,40 @@ fn readers_are_checked_again_only_if_their_datasets_change() {
     let report = workspace.check(engine).unwrap();
     assert_eq!(codes(&report), ["features/y.dsl:E0130"]);
 }
+
+#[test]
+fn editing_a_step_changes_only_the_digests_of_the_features_that_use_it() {
+    let library = |domain: &str, body: &str| {
+        steps(body, "").replace("Step:", &format!("@module(domain={domain})\nStep:"))
+    };
+    let tree = Arc::new(MemoryTree::new([
+        ("Runi.toml".to_owned(), String::new()),
+        ("data/in.csv".to_owned(), "a\nx\n".to_owned()),
+        ("contracts/c0.contract".to_owned(), contract("C0", "a")),
+    ]));
+    for (i, domain) in [(0, "north"), (100, "south")] {
+        let user = feature(i, "out").replace("name=Fold", &format!("name=Fold, domain={domain}"));
+        tree.write(&format!("features/{domain}.dsl"), user);
+        tree.write(
+            &format!("features/{domain}-steps.dsl"),
+            library(domain, "lower($column)"),
+        );
+    }
+
+    let mut workspace = Workspace::with_tree(tree.clone(), None).unwrap();
+    let mut digests = || {
+        let report = workspace.check(engine).unwrap();
+        assert!(!report.has_errors(), "{:?}", report.diagnostics);
+        let digests = workspace.feature_digests();
+        ["features/north.dsl", "features/south.dsl"].map(|path| digests[path])
+    };
+
+    let [north, south] = digests();
+    tree.write(
+        "features/north-steps.dsl",
+        library("north", "upper($column)"),
+    );
+    let [new_north, new_south] = digests();
+    assert_ne!(new_north, north);
+    assert_eq!(new_south, south);
+}

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The quiet period that ends a burst of edits. It exceeds the file system's timestamp resolution,
 /// so a later edit gets a different modification time.
-const QUIET: Duration = Duration::from_millis(50);
+const QUIET: Duration = Duration::from_millis(30);
 /// Limits how long a continuous writer can delay a round.
 const LONGEST: Duration = Duration::from_secs(2);
 
@@ -54,6 +54,7 @@ impl EditTracker {
             self.changes.wait(stops);
             let start = Instant::now();
             loop {
+                let listed_at = Instant::now();
                 let before = std::mem::replace(&mut self.seen, list(&self.root));
                 let more = changed(&before, &self.seen, inputs);
                 let is_over = more.is_empty() || start.elapsed() > LONGEST;
@@ -61,7 +62,11 @@ impl EditTracker {
                 if is_over {
                     break;
                 }
-                std::thread::sleep(QUIET);
+
+                std::thread::sleep(QUIET.saturating_sub(listed_at.elapsed()));
+                if !self.changes.has_pending_changes() {
+                    break;
+                }
             }
         }
         (!stops()).then_some(paths)
