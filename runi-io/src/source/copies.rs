@@ -25,12 +25,13 @@ const MAX_HEAD_BYTES: u64 = 1 << 20;
 const BINARY_HEAD_BYTES: u64 = 4 << 10;
 /// Large enough to fetch most heads from an object store with one request.
 const BUFFER_BYTES: usize = 64 << 10;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Opens a file, and decompresses it if necessary.
 pub type Decompress<'a> = &'a (dyn Fn(&DataFile) -> Result<Box<dyn Read>, StorageError> + Sync);
 
 /// What a checkpoint stores about the rows that one source has delivered from a file.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredHead {
     /// The view name of the source.
     pub(super) source: String,
@@ -38,9 +39,22 @@ pub struct StoredHead {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) fingerprint: Option<Fingerprint>,
     /// The digest of the delivered content, if it is not that of the stored file: the file is
-    /// compressed, or a later content was skipped.
+    /// compressed, or has been replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) digest: Option<String>,
+    /// Whether some of its records may not have been delivered, as after `--accept-gaps`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_gap: bool,
+}
+
+impl StoredHead {
+    /// Whether this is the head of the same file as `earlier`, after it has at most grown.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        let has_same_gap = earlier.has_gap && self.fingerprint == earlier.fingerprint;
+        self.source == earlier.source
+            && self.fingerprint.is_some()
+            && (!self.has_gap || has_same_gap)
+    }
 }
 
 /// Fingerprints of the start of a file. They include its Hive partition, because the same content
@@ -78,6 +92,9 @@ impl FileHead {
     fn push_text(&mut self, spec: &SourceSpec<'_>, content: impl Read) -> io::Result<()> {
         let shape = &spec.location.shape;
         let mut text = BufReader::with_capacity(BUFFER_BYTES, content.take(MAX_HEAD_BYTES));
+        if text.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
+            text.consume(BYTE_ORDER_MARK.len());
+        }
 
         // The lines of a JSON document are not its records.
         let is_json = matches!(spec.location.format, StorageFormat::Json { .. });
@@ -86,9 +103,14 @@ impl FileHead {
             return self.push_all(text);
         }
 
-        let max_lines = HEAD_LINES.saturating_add(shape.skip as usize);
-        for line in text.split(b'\n').take(max_lines) {
+        let (skipped, lines) = (shape.skip as usize, text.split(b'\n').enumerate());
+        for (index, line) in lines.take(HEAD_LINES.saturating_add(skipped)) {
             let line = line?;
+            // A preamble often has the time of the export.
+            if index < skipped {
+                continue;
+            }
+
             self.prefixes.push(self.whole);
             self.push(line.strip_suffix(b"\r").unwrap_or(&line));
         }
@@ -114,17 +136,19 @@ impl FileHead {
 
 /// Content whose rows an earlier run has delivered.
 pub(super) struct DeliveredContent<'a> {
-    /// The name of its file.
-    pub(super) name: &'a str,
+    /// The name of its file, unless that is hidden or has been replaced.
+    pub(super) name: Option<&'a str>,
     pub(super) head: Fingerprint,
-    pub(super) digest: &'a str,
+    /// `None` if only some of its rows are known to be delivered.
+    pub(super) digest: Option<&'a str>,
 }
 
 /// The file whose records a new one repeats.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Original<'a> {
-    pub(super) name: &'a str,
-    /// Whether it has the copy's entire content, so that skipping the copy loses nothing.
+    /// See [`DeliveredContent::name`].
+    pub(super) name: Option<&'a str>,
+    /// Whether the copy's entire content is delivered, so that skipping the copy loses nothing.
     pub(super) contains_copy: bool,
 }
 
@@ -134,6 +158,16 @@ pub(super) struct ChangedFile<'a> {
     pub(super) head: FileHead,
     /// Whether no run has delivered any of its records. Only such a file can be a copy.
     pub(super) is_unread: bool,
+    /// See [`StoredHead::has_gap`].
+    pub(super) has_gap: bool,
+}
+
+/// A file of this run that shorter ones may repeat.
+#[derive(Clone, Copy)]
+struct LongerFile<'a> {
+    file: &'a DataFile,
+    /// Whether all of its rows are delivered by the end of the run.
+    is_delivered: bool,
 }
 
 /// Finds the unread files that repeat `delivered` content or another `changed` file, and returns
@@ -158,7 +192,9 @@ pub(super) fn find_copies<'a>(
     let mut contents = HashMap::new();
     for content in delivered.filter(|content| counts.contains_key(&content.head)) {
         delivered_heads.insert(content.head, content.name);
-        contents.insert((content.head, content.digest.to_owned()), content.name);
+        if let Some(digest) = content.digest {
+            contents.insert((content.head, digest.to_owned()), content.name);
+        }
     }
 
     // Only the possible copies are read in full.
@@ -173,47 +209,59 @@ pub(super) fn find_copies<'a>(
             others.push(changed);
         }
     }
-    suspects.sort_by_key(|(it, content)| (Reverse(content.bytes), it.file.modified_at()));
+    suspects.sort_by_key(|(it, content)| {
+        let length = (it.head.prefixes.len(), content.bytes);
+        (Reverse(length), it.file.modified_at())
+    });
 
-    // A file that this run delivers, for each head of a suspect that it starts with.
+    // For the head of each suspect, a file of this run that starts with it.
     let wanted: HashSet<_> = suspects.iter().map(|(it, _)| it.head.whole).collect();
-    let mut loaded = HashMap::new();
-    for ChangedFile { file, head, .. } in others {
-        let heads = head.candidates().filter(|head| wanted.contains(head));
-        loaded.extend(heads.map(|head| (head, *file)));
+    let add_longer = |files: &mut HashMap<_, _>, changed: &ChangedFile<'a>, is_delivered| {
+        let file = changed.file;
+        for head in changed.head.candidates().filter(|it| wanted.contains(it)) {
+            let longer = LongerFile { file, is_delivered };
+            let known: &mut LongerFile<'a> = files.entry(head).or_insert(longer);
+            if !known.is_delivered {
+                *known = longer;
+            }
+        }
+    };
+    let mut longer_files = HashMap::new();
+    for changed in others {
+        add_longer(&mut longer_files, changed, !changed.has_gap);
     }
 
     let mut copies = HashMap::new();
-    for (ChangedFile { file, head, .. }, content) in suspects {
+    for (changed, content) in suspects {
+        let ChangedFile { file, head, .. } = changed;
         let keys = content.digests().map(|it| (head.whole, it.to_owned()));
         let mut container = keys.clone().find_map(|key| contents.get(&key).copied());
 
         // The start of a binary file need not have any rows, so only its digest counts.
         let mut similar = None;
         if container.is_none() && is_text(spec) {
-            let longer = loaded.get(&head.whole).copied();
-            if let Some(longer) = longer
-                && content.is_prefix_of(spec, longer, decompress)?
+            let longer = longer_files.get(&head.whole).copied();
+            if let Some(longer) = longer.filter(|longer| longer.is_delivered)
+                && content.is_prefix_of(spec, longer.file, decompress)?
             {
-                container = Some(&longer.name);
+                container = Some(Some(&*longer.file.name));
             }
 
             let earlier = head.candidates().find_map(|it| delivered_heads.get(&it));
-            similar = earlier.copied().or(longer.map(|it| &*it.name));
+            similar = earlier.copied().or(longer.map(|it| Some(&*it.file.name)));
         }
 
-        if let Some(name) = container.or(similar) {
-            let contains_copy = container.is_some();
-            copies.insert(
-                &*file.name,
-                Original {
-                    name,
-                    contains_copy,
-                },
-            );
+        let original = container.or(similar).map(|name| Original {
+            name,
+            contains_copy: container.is_some(),
+        });
+        let is_delivered = original.is_none_or(|original| original.contains_copy);
+        add_longer(&mut longer_files, changed, is_delivered);
+
+        if let Some(original) = original {
+            copies.insert(&*file.name, original);
         } else {
-            contents.extend(keys.map(|key| (key, &*file.name)));
-            loaded.extend(head.candidates().map(|head| (head, *file)));
+            contents.extend(keys.map(|key| (key, Some(&*file.name))));
         }
     }
     Ok(copies)

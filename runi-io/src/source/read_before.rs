@@ -54,6 +54,10 @@ pub struct FileStamp {
     /// Recognizes copies of the file, for each source that looks for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub heads: Vec<StoredHead>,
+    /// The heads of the delivered contents that this one has replaced. Their copies can still
+    /// arrive, as when a rotated log is compressed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced_heads: BTreeSet<StoredHead>,
     /// The hidden names of the file's earlier contents, which [`add_files`] removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub supersedes: Vec<String>,
@@ -62,8 +66,15 @@ pub struct FileStamp {
 /// Adds the files of a run to those of the earlier runs, so that each path keeps one stamp.
 pub fn add_files(files: &mut ReadFiles, added: ReadFiles) {
     for (name, mut stamp) in added {
-        for outdated in std::mem::take(&mut stamp.supersedes) {
-            files.remove(&outdated);
+        let outdated = std::mem::take(&mut stamp.supersedes);
+        for outdated in outdated.iter().chain([&name]) {
+            let Some(mut earlier) = files.remove(outdated) else {
+                continue;
+            };
+
+            let is_continued = |head: &StoredHead| stamp.heads.iter().any(|it| it.continues(head));
+            earlier.heads.retain(|head| !is_continued(head));
+            stamp.replace(earlier);
         }
         files.insert(name, stamp);
     }
@@ -73,6 +84,17 @@ impl FileStamp {
     /// What identifies the file for each source that has read it, whatever its name.
     pub fn identities(&self) -> impl Iterator<Item = Fingerprint> {
         self.identity.iter().chain(&self.other_identities).copied()
+    }
+
+    /// Takes over the record of what was delivered from the `earlier` content under its name.
+    fn replace(&mut self, earlier: Self) {
+        self.replaced_heads.extend(earlier.replaced_heads);
+        for mut head in earlier.heads {
+            if head.fingerprint.is_some() && earlier.records > 0 {
+                head.digest.get_or_insert_with(|| earlier.digest.clone());
+                self.replaced_heads.insert(head);
+            }
+        }
     }
 
     fn set_identities(&mut self, identities: BTreeSet<Fingerprint>) {
@@ -223,8 +245,8 @@ struct Renames {
     old_names: BTreeMap<String, BTreeSet<Fingerprint>>,
     /// By their new names.
     stamps: ReadFiles,
-    /// The hidden names of the stamps that were at the new paths before.
-    displaced: Vec<String>,
+    /// The hidden names of the stamps that were at the new paths before, by the new names.
+    displaced: BTreeMap<String, Vec<String>>,
 }
 
 impl Renames {
@@ -260,10 +282,14 @@ impl Renames {
             }
         }
 
-        for name in &self.displaced {
-            files.remove(name);
+        let mut moved = self.stamps.clone();
+        for (name, stamp) in &mut moved {
+            let hidden = self.displaced.get(name).into_iter().flatten();
+            for displaced in hidden.chain([name]).filter_map(|it| files.remove(it)) {
+                stamp.replace(displaced);
+            }
         }
-        files.extend(self.stamps.clone());
+        files.extend(moved);
     }
 
     /// The stamp that has a name after the renames.
@@ -293,8 +319,11 @@ enum Content {
     New,
     /// All of them, in place of those that an earlier run has read.
     Rewritten,
-    /// Those after this many.
-    NewAfter(u64),
+    /// Those after the first `records`. See [`StoredHead::has_gap`].
+    Grown {
+        records: u64,
+        has_gap: bool,
+    },
     /// None of them, but the file is read so that the checkpoint stores its current state.
     Skipped,
     Old,
@@ -398,7 +427,7 @@ impl ReadBefore {
             let is_redelivered = first_reread.is_some_and(|first| index >= first);
             let records = match content {
                 Content::New | Content::Rewritten => None,
-                Content::NewAfter(records) => Some(records),
+                Content::Grown { records, .. } => Some(records),
                 Content::Skipped => Some(u64::MAX),
                 Content::Old if is_redelivered => Some(u64::MAX),
                 Content::Old => {
@@ -505,19 +534,14 @@ impl ReadBefore {
         let renames = lock(&self.renames);
 
         // The checkpoint also has the files of other sources.
-        let pattern = spec.location.path.trim_start_matches("./");
-        let glob = is_glob(pattern).then(|| matcher(pattern)).flatten();
-        let is_of_source = |name: &str| match &glob {
-            Some(glob) => glob.is_match(name),
-            None => Path::new(name).starts_with(pattern),
-        };
+        let is_of_source = source_matcher(spec);
 
         self.files
             .iter()
             .filter(|(name, stamp)| stamp.records > 0 && !renames.old_names.contains_key(*name))
             .map(|(name, _)| name.as_str())
             .filter(|name| !names.contains(name) && !Self::is_hidden(name))
-            .filter(|name| is_of_source(name.trim_start_matches("./")))
+            .filter(|name| is_of_source(name))
             .max_by(|left, right| read_order(left, right))
     }
 
@@ -544,6 +568,7 @@ impl ReadBefore {
             identity: None,
             other_identities: Vec::new(),
             heads: Vec::new(),
+            replaced_heads: BTreeSet::new(),
             supersedes: outdated.unwrap_or_default(),
         };
 
@@ -619,7 +644,7 @@ impl ReadBefore {
         };
 
         let path = self.privacy.shown_path(&file.name, &file.path);
-        (file.rows > 0).then(|| format!("`{path}`, whose content is in {original}"))
+        (file.rows > 0).then(|| format!("`{path}`, whose rows were loaded from {original}"))
     }
 
     fn skip(&self, source: &str, path: &str) {
@@ -738,13 +763,15 @@ impl ReadBefore {
         let mut renames = lock(&self.renames);
         let mut outdated = lock(&self.outdated);
         let outdated = outdated.entry(Arc::clone(&file.name)).or_default();
-        renames.displaced.append(outdated);
+        let mut displaced = std::mem::take(outdated);
 
         for (name, stamp) in stamps {
             let new_name = self.stored_name(spec.name, &file.name, &stamp.digest);
             if Self::is_hidden(&new_name) {
                 outdated.push(new_name.clone());
             }
+            let of_name = renames.displaced.entry(new_name.clone()).or_default();
+            of_name.append(&mut displaced);
             renames.add(name, new_name, stamp, identity);
         }
     }
@@ -869,9 +896,10 @@ impl ReadBefore {
                 file,
                 head: FileHead::read(spec, file, decompress)?,
                 is_unread: matches!(content, Content::New),
+                has_gap: matches!(content, Content::Grown { has_gap: true, .. }),
             })
         };
-        // A skipped file delivers no rows, so it cannot be the original of another one.
+        // A skipped file delivers no rows, so it is not the original of another file of this run.
         let changed: Vec<Result<_, StorageError>> = files
             .par_iter()
             .filter(|(_, content)| !matches!(content, Content::Old | Content::Skipped))
@@ -881,7 +909,13 @@ impl ReadBefore {
         let copies = find_copies(spec, &changed, self.delivered_contents(spec), decompress)?;
 
         let skips = policy == CopyPolicy::Skip;
-        for ChangedFile { file, head, .. } in &changed {
+        for ChangedFile {
+            file,
+            head,
+            has_gap,
+            ..
+        } in &changed
+        {
             let original = copies.get(&*file.name).copied();
             let verdict = original.map_or(CopyVerdict::NoCopy, |original| {
                 self.judge_copy(spec, file, original, policy)
@@ -897,8 +931,23 @@ impl ReadBefore {
                 source: spec.name.to_owned(),
                 fingerprint: original.is_none().then_some(head.whole),
                 digest,
+                has_gap: *has_gap,
             };
             self.record_copy_check(file, CopyCheck { head, verdict });
+        }
+
+        // A later copy of a skipped rewrite may have delivered rows, as well as new ones.
+        for (file, content) in files {
+            if matches!(content, Content::Skipped) {
+                let head = StoredHead {
+                    source: spec.name.to_owned(),
+                    fingerprint: Some(FileHead::read(spec, file, decompress)?.whole),
+                    digest: None,
+                    has_gap: true,
+                };
+                let verdict = CopyVerdict::NoCopy;
+                self.record_copy_check(file, CopyCheck { head, verdict });
+            }
         }
         Ok(copies.into_keys().map(Arc::from).collect())
     }
@@ -921,17 +970,31 @@ impl ReadBefore {
             .or_else(|| heads().find(|head| !self.on_copy.contains_key(&head.source)))
     }
 
-    fn delivered_contents(
-        &self,
-        spec: &SourceSpec<'_>,
-    ) -> impl Iterator<Item = DeliveredContent<'_>> {
-        let with_records = self.files.iter().filter(|(_, stamp)| stamp.records > 0);
-        with_records.filter_map(|(name, stamp)| {
-            let head = self.stored_head(spec, stamp)?;
+    /// The contents that a source has delivered, including those of the files that are gone.
+    fn delivered_contents<'a>(
+        &'a self,
+        spec: &'a SourceSpec<'_>,
+    ) -> impl Iterator<Item = DeliveredContent<'a>> {
+        let heads = self.files.iter().flat_map(|(name, stamp)| {
+            let replaced = stamp.replaced_heads.iter().map(|head| (head, false));
+            let current = stamp.heads.iter().filter(|_| stamp.records > 0);
+            let heads = replaced.chain(current.map(|head| (head, true)));
+            heads.map(move |(head, is_current)| (name.as_str(), stamp, head, is_current))
+        });
+
+        let is_of_source = source_matcher(spec);
+        heads.filter_map(move |(name, stamp, head, is_current)| {
+            // An unknown view name may be an earlier one of this source. Only the path can tell,
+            // so a copy of a file with a hidden name is rejected, but never skipped.
+            let is_unknown = || !self.on_copy.contains_key(&head.source);
+            let is_own = head.source == spec.name || is_unknown() && is_of_source(name);
+            let may_be_own = is_own || is_unknown() && Self::is_hidden(name);
+
+            let digest = head.digest.as_ref().unwrap_or(&stamp.digest);
             Some(DeliveredContent {
-                name,
-                head: head.fingerprint?,
-                digest: head.digest.as_ref().unwrap_or(&stamp.digest),
+                name: (is_current && !Self::is_hidden(name)).then_some(name),
+                head: head.fingerprint.filter(|_| may_be_own)?,
+                digest: (is_own && !head.has_gap).then_some(digest),
             })
         })
     }
@@ -944,10 +1007,9 @@ impl ReadBefore {
         policy: CopyPolicy,
     ) -> CopyVerdict {
         let path = self.privacy.shown_path(spec.name, &file.name);
-        let name = if Self::is_hidden(original.name) || original.name == &*file.name {
-            "an earlier file".to_owned()
-        } else {
-            format!("`{}`", self.privacy.shown_path(spec.name, original.name))
+        let name = match original.name.filter(|name| *name != &*file.name) {
+            Some(name) => format!("`{}`", self.privacy.shown_path(spec.name, name)),
+            None => "an earlier file".to_owned(),
         };
         if policy == CopyPolicy::Skip && original.contains_copy {
             return CopyVerdict::Redundant(name);
@@ -981,16 +1043,18 @@ impl ReadBefore {
         file: &DataFile,
         stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
-        let was_skipped_copy = self
-            .stored_head(spec, stamp)
-            .is_some_and(|head| head.fingerprint.is_none());
+        let head = self.stored_head(spec, stamp);
+        let was_skipped_copy = head.is_some_and(|head| head.fingerprint.is_none());
 
         if stamp.records == 0 || was_skipped_copy {
             Ok(Content::New)
         } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
-            Ok(Content::NewAfter(stamp.records))
+            Ok(Content::Grown {
+                records: stamp.records,
+                has_gap: head.is_none_or(|head| head.has_gap),
+            })
         } else {
-            self.apply_rewrite_policy(spec, file, stamp)
+            self.apply_rewrite_policy(spec, file)
         }
     }
 
@@ -999,21 +1063,11 @@ impl ReadBefore {
         &self,
         spec: &SourceSpec<'_>,
         file: &DataFile,
-        stamp: &FileStamp,
     ) -> Result<Content, StorageError> {
         match &self.on_rewrite {
             RewritePolicy::Reread => Ok(Content::Rewritten),
             RewritePolicy::Skip => {
                 self.skip(spec.name, &file.name);
-
-                // Later files are compared with the content that was delivered.
-                if let Some(stored) = self.stored_head(spec, stamp) {
-                    let mut head = stored.clone();
-                    spec.name.clone_into(&mut head.source);
-                    head.digest.get_or_insert_with(|| stamp.digest.clone());
-                    let verdict = CopyVerdict::NoCopy;
-                    self.record_copy_check(file, CopyCheck { head, verdict });
-                }
                 Ok(Content::Skipped)
             }
             RewritePolicy::Reject { scenario } => Err(StorageError::External {
@@ -1030,6 +1084,20 @@ impl ReadBefore {
                     self.privacy.shown_path(spec.name, &file.name)
                 ),
             }),
+        }
+    }
+}
+
+/// Returns a predicate for the paths that a source would list.
+fn source_matcher<'a>(spec: &'a SourceSpec<'_>) -> impl Fn(&str) -> bool + use<'a> {
+    let pattern = spec.location.path.trim_start_matches("./");
+    let glob = is_glob(pattern).then(|| matcher(pattern)).flatten();
+
+    move |path| {
+        let path = path.trim_start_matches("./");
+        match &glob {
+            Some(glob) => glob.is_match(path),
+            None => Path::new(path).starts_with(pattern),
         }
     }
 }

@@ -49,6 +49,7 @@ fn a_copy_fails_whatever_has_happened_to_it_or_to_its_original() {
         ("grown and short", 0..2, csv(0..3)),
         ("half written", 0..100, csv(0..50)),
         ("edited", 0..100, long.replace("\n70\n", "\n700\n")),
+        ("byte order mark", 0..100, format!("\u{feff}{long}")),
         ("other line ends", 0..100, long.replace('\n', "\r\n")),
     ];
 
@@ -190,9 +191,27 @@ fn new_files_are_compared_with_the_delivered_content_of_a_skipped_rewrite() {
     fixture.request().accept_gaps().run().succeeds();
 
     fixture.write("in/backup.csv", csv(0..2));
-    fixture.write("in/resent.csv", csv(5..7));
     fixture.run(1);
-    assert_eq!(stored(&fixture), [0, 1, 5, 6]);
+    assert_eq!(stored(&fixture), [0, 1]);
+}
+
+#[test]
+fn a_later_copy_of_a_skipped_rewrite_is_neither_loaded_nor_ignored() {
+    for rewritten in [csv(0..50), csv(1..49)] {
+        let fixture = fixture(", copies=skip");
+        fixture.write("in/a.csv", csv(1..50));
+        fixture.run(1);
+        fixture.write("in/a.csv", &rewritten);
+        fixture.request().accept_gaps().run().succeeds();
+
+        std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
+        fixture.write("in/a.csv.zst", compressed(&rewritten));
+        fixture.run_all().fails().errors_contain(&["E0854"]);
+
+        fixture.write("in/a.csv.zst", compressed(&csv(1..50)));
+        fixture.run(1);
+        assert_eq!(stored(&fixture), Vec::from_iter(1..50));
+    }
 }
 
 #[test]
@@ -210,6 +229,97 @@ fn a_rewrite_that_is_skipped_in_the_same_run_is_not_an_original() {
 }
 
 #[test]
+fn a_skipped_rewrite_that_has_grown_only_counts_as_partly_delivered() {
+    for runs_after_growth in 0..3 {
+        let fixture = fixture(", copies=skip");
+        fixture.write("in/a.csv", csv(0..50));
+        fixture.run(1);
+        fixture.write("in/a.csv", csv(100..150));
+        fixture.request().accept_gaps().run().succeeds();
+
+        for end in 151..151 + runs_after_growth {
+            fixture.write("in/a.csv", csv(100..end));
+            fixture.run(1);
+        }
+        let grown = csv(100..150 + runs_after_growth.max(1));
+        for path in ["in/a.csv", "in/b.csv"] {
+            fixture.write(path, &grown);
+        }
+        fixture.run_all().fails().errors_contain(&["E0854"]);
+
+        fixture.write("in/b.csv", csv(0..50));
+        fixture.run(1);
+        let expected = (0..50).chain(150..150 + runs_after_growth.max(1));
+        assert_eq!(stored(&fixture), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn delivered_content_is_remembered_when_another_file_takes_its_name() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/log.1.csv", csv(0..50));
+    fixture.write("in/log.csv", csv(50..100));
+    fixture.run(1);
+
+    for start in [100, 150] {
+        std::fs::rename(fixture.path("in/log.csv"), fixture.path("in/log.1.csv")).unwrap();
+        fixture.write("in/log.csv", csv(start..start + 50));
+        fixture.run(1);
+    }
+
+    fixture.write("in/log.2.csv.zst", compressed(&csv(50..100)));
+    fixture.write("in/log.3.csv.zst", compressed(&csv(0..50)));
+    fixture.run(1);
+    assert_eq!(stored(&fixture), Vec::from_iter(0..200));
+}
+
+#[test]
+fn a_skipped_copy_that_replaces_its_original_is_not_loaded_when_it_grows() {
+    let fixture = fixture(", copies=skip");
+    for path in ["in/a.csv", "in/upload.csv"] {
+        fixture.write(path, csv(0..50));
+        fixture.run(1);
+    }
+    std::fs::rename(fixture.path("in/upload.csv"), fixture.path("in/a.csv")).unwrap();
+    fixture.run(1);
+
+    fixture.write("in/c.csv", csv(0..50));
+    fixture.run(1);
+    fixture.write("in/a.csv", csv(0..51));
+    fixture.run_all().fails().errors_contain(&["E0854"]);
+    assert_eq!(stored(&fixture), Vec::from_iter(0..50));
+}
+
+#[test]
+fn the_start_of_a_copy_is_a_copy() {
+    for (longer, is_skipped) in [(50, true), (60, false)] {
+        let fixture = fixture(", copies=skip");
+        fixture.write("in/a.csv", csv(0..50));
+        fixture.run(1);
+
+        fixture.write("in/b.csv", csv(0..longer));
+        fixture.write("in/c.csv", csv(0..5));
+        if !is_skipped {
+            fixture.run_all().fails().errors_contain(&["E0854"]);
+            fixture.request().accept_gaps().run().succeeds();
+        }
+        fixture.run(1);
+        assert_eq!(stored(&fixture), Vec::from_iter(0..50));
+    }
+}
+
+#[test]
+fn the_original_has_the_most_lines_even_if_a_copy_has_more_bytes() {
+    let fixture = fixture("");
+    fixture.write("in/a.csv", csv(0..20).replace('\n', "\r\n"));
+    for path in ["in/b.csv", "in/c.csv"] {
+        fixture.write(path, csv(0..21));
+    }
+    fixture.request().accept_gaps().run().succeeds();
+    assert_eq!(stored(&fixture), Vec::from_iter(0..21));
+}
+
+#[test]
 fn a_run_names_the_skipped_copies_up_to_a_limit() {
     let fixture = fixture(", copies=skip");
     fixture.write("in/whole.csv", csv(0..2));
@@ -222,7 +332,7 @@ fn a_run_names_the_skipped_copies_up_to_a_limit() {
     assert_eq!(
         [&notices[0], &notices[20]],
         [
-            "`copies=skip` ignored `in/00.csv`, whose content is in `in/whole.csv`",
+            "`copies=skip` ignored `in/00.csv`, whose rows were loaded from `in/whole.csv`",
             "`copies=skip` ignored 3 more of the new files"
         ]
     );
@@ -283,6 +393,12 @@ fn the_files_of_another_source_are_not_originals() {
     fixture.write("more/b.csv", csv(1..2));
     fixture.run(1);
     assert_eq!(stored(&fixture), [1, 1, 2]);
+
+    fixture.replace(FEATURE, "as more", "as extra");
+    fixture.replace(FEATURE, "from more", "from extra");
+    fixture.write("in/b.csv", csv(2..3));
+    fixture.run(1);
+    assert_eq!(stored(&fixture), [1, 1, 2, 2]);
 
     fixture.write("more/c.csv", csv(2..3));
     fixture.run_all().fails().errors_contain(&["`more/a.csv`"]);
@@ -375,7 +491,7 @@ fn empty_files_and_other_partitions_are_not_copies() {
 }
 
 #[test]
-fn a_common_preamble_does_not_make_files_copies() {
+fn a_preamble_is_not_compared() {
     let fixture = fixture(", skip=40");
     for id in 0..2 {
         let text = "# notice\n".repeat(40) + &csv(id..id + 1);
@@ -383,6 +499,9 @@ fn a_common_preamble_does_not_make_files_copies() {
         fixture.run(1);
     }
     assert_eq!(stored(&fixture), [0, 1]);
+
+    fixture.write("in/2.csv", "# another\n".repeat(40) + &csv(1..2));
+    fixture.run_all().fails().errors_contain(&["E0854"]);
 }
 
 #[test]
