@@ -2,10 +2,9 @@
 //! quarantine rows by design.
 
 use super::sql::{ResolvedToken, mentions, parts};
-use crate::pipelines::contracts_mut;
+use crate::pipelines::{contracts_mut, definition};
 use crate::rules::key_name;
 use crate::suite::TestSuite;
-use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::{AcceptedChange, Contract, DuplicatePolicy, OnFail};
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode, RowAction, RowCondition, RowsNode};
 use runi_model::name::slug;
@@ -41,22 +40,17 @@ impl DeclaredIntent {
 
         let lookup = suite.workspace.lookup();
         for step in &scenario.steps {
-            let definitions = if step.body.is_empty() {
-                lookup.steps(&step.name.value)
-            } else {
-                Vec::new()
+            let is_declared_by_definition = || {
+                definition(&lookup, &pipeline.origin.path, scenario, step)
+                    .is_some_and(|(_, definition)| definition.on_fail.is_some())
             };
             let policy = |node: &PipelineNode| match &node.kind {
                 NodeKind::Rows(rows) => Some(rows.on_fail),
                 NodeKind::Query(query) => Some(query.on_fail),
                 NodeKind::Source(_) => None,
             };
-            let is_written = step.on_fail.is_some()
-                || definitions.iter().any(|entry| {
-                    lookup
-                        .step_body(&entry.key)
-                        .is_some_and(|definition| definition.on_fail.is_some())
-                });
+            let is_written =
+                step.on_fail.is_some() || step.body.is_empty() && is_declared_by_definition();
             if is_written
                 && pipeline
                     .nodes
