@@ -312,3 +312,26 @@ fn an_edit_writes_no_shared_location_by_surprise() {
         .is(&[], &["first"], true);
     assert!(elsewhere.exists("rows.csv"));
 }
+
+#[test]
+fn a_golden_that_reads_an_output_is_tested_again_after_the_run() {
+    let space = space();
+    space.write(
+        "features/second.dsl",
+        "Feature: Second\n\nScenario: Second\n  \
+         @source(type=csv, path=\"out/first.csv\", contract=Row) as rows\n  \
+         @sink(type=csv, path=\"out/second.csv\", contract=Row)\n  \
+         @golden(output=\"golden/second.csv\")\n",
+    );
+    space.write("golden/second.csv", "n\n2\n");
+    space.runi(&["run"]).exits(0);
+    let watcher = Watcher::start(&space, &["--run"]);
+    assert_eq!(watcher.round().all("finished", "/ok"), [true]);
+
+    for (feature, is_ok) in [(&*FIRST.replace("+ 1", "+ 2"), false), (FIRST, true)] {
+        save(&space, "features/first.dsl", feature);
+        watcher
+            .round()
+            .is(&["features/first.dsl"], &["first", "second"], is_ok);
+    }
+}

@@ -19,7 +19,7 @@ use runi_engine::run::RunOptions;
 use runi_lang::workspace::{CheckReport, Workspace};
 use runi_test::runs::RepeatPolicy;
 use runi_test::suite::TestSelection;
-use runi_test::watch::{RerunTracker, RetestTracker, WatchedInputs};
+use runi_test::watch::{RerunTracker, RetestOutcome, RetestTracker, WatchedInputs};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,6 +132,13 @@ struct WatchSession<'a> {
     interrupt: Arc<AtomicBool>,
 }
 
+/// The scenarios that one round has run.
+#[derive(Default)]
+struct RunCounts {
+    started: usize,
+    failed: usize,
+}
+
 impl WatchSession<'_> {
     /// Returns whether the workspace is free of errors, and all tests and runs have succeeded.
     fn round(&mut self) -> Result<bool, CommandError> {
@@ -139,12 +146,36 @@ impl WatchSession<'_> {
         self.events.checked(&report);
 
         let start = Instant::now();
+        let Some(mut tested) = self.test(&report)? else {
+            return Ok(false);
+        };
+        self.events.tested(&tested, start);
+
+        // What an earlier version of the workspace has read or written no longer counts.
+        self.inputs = WatchedInputs::default();
+        self.inputs.extend(&self.workspace, self.tests.data());
+        let runs = self.run(&report)?;
+
+        // A golden can read an output that a run has just replaced. After an edit, the next round
+        // tests it.
+        if runs.started > 0 && !self.edits.has_pending_changes(&self.inputs) {
+            let start = Instant::now();
+            if let Some(retested) = self.test(&report)?.filter(|it| !it.results.is_empty()) {
+                self.events.tested(&retested, start);
+                tested = retested;
+            }
+        }
+        Ok(runs.failed == 0 && tested.is_ok() && !report.has_errors())
+    }
+
+    /// Runs the affected tests. Returns `None` if errors or a signal have prevented this.
+    fn test(&mut self, report: &CheckReport) -> Result<Option<RetestOutcome>, CommandError> {
         self.inputs.extend(&self.workspace, std::iter::empty());
         let selection = TestSelection::select(&self.workspace, &self.args.selectors());
         let tested = self.tests.round(
             &self.workspace,
             &*workspace::engine(),
-            &report,
+            report,
             selection,
             |suite, tests| {
                 let mut results = Vec::new();
@@ -163,20 +194,14 @@ impl WatchSession<'_> {
             },
         )?;
 
-        let Some(tested) = tested.ok().filter(|_| !self.interrupt.load(Relaxed)) else {
-            return Ok(false);
-        };
-        self.events.tested(&tested, start);
-
-        // What an earlier version of the workspace has read or written no longer counts.
-        self.inputs = WatchedInputs::default();
-        self.inputs.extend(&self.workspace, self.tests.data());
-        let has_run = !self.args.run || self.run(&report)?;
-        Ok(has_run && tested.is_ok() && !report.has_errors())
+        Ok(tested.ok().filter(|_| !self.interrupt.load(Relaxed)))
     }
 
-    /// Returns whether all runs have succeeded. The others are tried again in the next round.
-    fn run(&mut self, report: &CheckReport) -> Result<bool, CommandError> {
+    /// With `--run`, runs the affected scenarios. Those that fail are retried in the next round.
+    fn run(&mut self, report: &CheckReport) -> Result<RunCounts, CommandError> {
+        if !self.args.run {
+            return Ok(RunCounts::default());
+        }
         if !self.args.yes {
             runs::check_environment(&self.workspace)?;
         }
@@ -195,7 +220,7 @@ impl WatchSession<'_> {
         });
 
         if pipelines.is_empty() {
-            return Ok(true);
+            return Ok(RunCounts::default());
         }
         pipelines
             .iter()
@@ -211,6 +236,9 @@ impl WatchSession<'_> {
             .iter()
             .filter(|pipeline| !failed.contains(&pipeline.slug))
             .for_each(|pipeline| self.runs.done(&pipeline.slug));
-        Ok(failed.is_empty())
+        Ok(RunCounts {
+            started: pipelines.len(),
+            failed: failed.len(),
+        })
     }
 }
