@@ -896,13 +896,15 @@ impl ReadBefore {
                 file,
                 head: FileHead::read(spec, file, decompress)?,
                 is_unread: matches!(content, Content::New),
-                has_gap: matches!(content, Content::Grown { has_gap: true, .. }),
+                has_gap: matches!(
+                    content,
+                    Content::Skipped | Content::Grown { has_gap: true, .. }
+                ),
             })
         };
-        // A skipped file delivers no rows, so it is not the original of another file of this run.
         let changed: Vec<Result<_, StorageError>> = files
             .par_iter()
-            .filter(|(_, content)| !matches!(content, Content::Old | Content::Skipped))
+            .filter(|(_, content)| !matches!(content, Content::Old))
             .map(read_head)
             .collect();
         let changed = changed.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -934,20 +936,6 @@ impl ReadBefore {
                 has_gap: *has_gap,
             };
             self.record_copy_check(file, CopyCheck { head, verdict });
-        }
-
-        // A later copy of a skipped rewrite may have delivered rows, as well as new ones.
-        for (file, content) in files {
-            if matches!(content, Content::Skipped) {
-                let head = StoredHead {
-                    source: spec.name.to_owned(),
-                    fingerprint: Some(FileHead::read(spec, file, decompress)?.whole),
-                    digest: None,
-                    has_gap: true,
-                };
-                let verdict = CopyVerdict::NoCopy;
-                self.record_copy_check(file, CopyCheck { head, verdict });
-            }
         }
         Ok(copies.into_keys().map(Arc::from).collect())
     }
@@ -984,11 +972,11 @@ impl ReadBefore {
 
         let is_of_source = source_matcher(spec);
         heads.filter_map(move |(name, stamp, head, is_current)| {
-            // An unknown view name may be an earlier one of this source. Only the path can tell,
-            // so a copy of a file with a hidden name is rejected, but never skipped.
-            let is_unknown = || !self.on_copy.contains_key(&head.source);
-            let is_own = head.source == spec.name || is_unknown() && is_of_source(name);
-            let may_be_own = is_own || is_unknown() && Self::is_hidden(name);
+            // An unknown view name may be an earlier one of this source. Unless the path confirms
+            // this, a copy is rejected, but never skipped.
+            let is_unknown = !self.on_copy.contains_key(&head.source);
+            let is_own = head.source == spec.name || is_unknown && is_of_source(name);
+            let may_be_own = is_own || is_unknown;
 
             let digest = head.digest.as_ref().unwrap_or(&stamp.digest);
             Some(DeliveredContent {
@@ -1049,10 +1037,13 @@ impl ReadBefore {
         if stamp.records == 0 || was_skipped_copy {
             Ok(Content::New)
         } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
-            Ok(Content::Grown {
-                records: stamp.records,
-                has_gap: head.is_none_or(|head| head.has_gap),
-            })
+            let has_gap = head.is_none_or(|head| head.has_gap);
+            if has_gap && is_restored(spec, file, stamp)? {
+                return Ok(Content::Skipped);
+            }
+
+            let records = stamp.records;
+            Ok(Content::Grown { records, has_gap })
         } else {
             self.apply_rewrite_policy(spec, file)
         }
@@ -1124,6 +1115,17 @@ fn read_order(left: &str, right: &str) -> Ordering {
 /// Hashes a sensitive path together with the digest of its content, which acts as a salt.
 fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
+}
+
+/// Whether a file again has the content that the source delivered before it was rewritten.
+fn is_restored(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    stamp: &FileStamp,
+) -> Result<bool, StorageError> {
+    let current = Some(content_digest(file)?);
+    let mut replaced = stamp.replaced_heads.iter();
+    Ok(replaced.any(|head| head.source == spec.name && !head.has_gap && head.digest == current))
 }
 
 /// Whether a file provably starts with the records that it had, and continues with whole new ones.

@@ -171,9 +171,9 @@ fn editing_a_step_changes_only_the_digests_of_the_features_that_use_it() {
     ]));
     for (i, domain) in [(0, "north"), (100, "south")] {
         let user = feature(i, "out").replace("name=Fold", &format!("name=Fold, domain={domain}"));
-        tree.write(&format!("features/{domain}.dsl"), user);
+        tree.write(format!("features/{domain}.dsl"), user);
         tree.write(
-            &format!("features/{domain}-steps.dsl"),
+            format!("features/{domain}-steps.dsl"),
             library(domain, "lower($column)"),
         );
     }

@@ -215,17 +215,52 @@ fn a_later_copy_of_a_skipped_rewrite_is_neither_loaded_nor_ignored() {
 }
 
 #[test]
-fn a_rewrite_that_is_skipped_in_the_same_run_is_not_an_original() {
+fn a_copy_that_arrives_with_a_skipped_rewrite_is_listed_as_a_gap() {
     for arguments in ["", ", copies=skip"] {
         let fixture = fixture(arguments);
         fixture.write("in/a.csv", csv(0..2));
         fixture.run(1);
 
-        fixture.write("in/a.csv", csv(5..7));
-        fixture.write("in/resent.csv", csv(5..7));
+        for path in ["in/a.csv", "in/resent.csv"] {
+            fixture.write(path, csv(1..3));
+        }
         fixture.request().accept_gaps().run().succeeds();
-        assert_eq!(stored(&fixture), [0, 1, 5, 6], "{arguments}");
+        assert_eq!(
+            fixture.records().pop().unwrap().notices,
+            [
+                "the current content of `in/a.csv` was skipped",
+                "the current content of `in/resent.csv` was skipped",
+            ]
+        );
+        assert_eq!(stored(&fixture), [0, 1], "{arguments}");
     }
+}
+
+#[test]
+fn a_truncated_file_that_is_restored_is_not_resumed() {
+    let fixture = fixture("");
+    fixture.write("in/a.csv", csv(0..50));
+    fixture.run(1);
+    fixture.write("in/a.csv", csv(0..40));
+    fixture.request().accept_gaps().run().succeeds();
+
+    for end in [50, 51] {
+        fixture.write("in/a.csv", csv(0..end));
+        fixture.run(1);
+        assert_eq!(stored(&fixture), Vec::from_iter(0..end));
+    }
+}
+
+#[test]
+fn a_file_of_a_renamed_source_makes_no_copy_in_another_directory_redundant() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/a.csv", csv(0..2));
+    fixture.run(1);
+
+    fixture.replace(FEATURE, "as src", "as items");
+    fixture.replace(FEATURE, "\"in\"", "\"moved\"");
+    fixture.write("moved/a.csv", csv(0..2));
+    fixture.run_all().fails().errors_contain(&["E0854"]);
 }
 
 #[test]
@@ -393,12 +428,6 @@ fn the_files_of_another_source_are_not_originals() {
     fixture.write("more/b.csv", csv(1..2));
     fixture.run(1);
     assert_eq!(stored(&fixture), [1, 1, 2]);
-
-    fixture.replace(FEATURE, "as more", "as extra");
-    fixture.replace(FEATURE, "from more", "from extra");
-    fixture.write("in/b.csv", csv(2..3));
-    fixture.run(1);
-    assert_eq!(stored(&fixture), [1, 1, 2, 2]);
 
     fixture.write("more/c.csv", csv(2..3));
     fixture.run_all().fails().errors_contain(&["`more/a.csv`"]);
