@@ -166,8 +166,8 @@ pub struct CheckedFeature {
     pub requirements: Vec<RunRequirement>,
     /// One per [unit](crate::ast::FeatureFile::units), in order.
     pub scenarios: Vec<ScenarioFacts>,
-    /// The reusable steps that the scenarios use.
-    pub used_steps: BTreeSet<StepKey>,
+    /// The reusable steps that the scenarios use, sorted and without duplicates.
+    pub used_steps: Box<[StepKey]>,
 }
 
 /// Facts about a scenario for selectors, reports and the checks across scenarios.

@@ -32,11 +32,12 @@ pub fn check_feature(
     checked.scenarios.reserve_exact(file.units().count());
     check_steps(&ctx, file);
 
+    let mut used_steps = BTreeSet::new();
     for scenario in &file.scenarios {
         let errors_before = ctx.error_count();
         let mut whole = CheckedScenario::new(&ctx, file, scenario);
         checked.requirements.append(&mut whole.checker.requirements);
-        checked.used_steps.append(&mut whole.checker.used_steps);
+        used_steps.append(&mut whole.checker.used_steps);
 
         let mut units = check_parts(&whole, errors_before, &mut checked.requirements);
         let facts = whole.into_facts();
@@ -60,6 +61,7 @@ pub fn check_feature(
         .requirements
         .retain(|requirement| !written.contains(requirement.value.as_str()));
 
+    checked.used_steps = used_steps.into_iter().collect();
     checked.diagnostics = ctx.finish();
     checked
 }
