@@ -141,6 +141,34 @@ fn a_finding_is_accepted_until_its_date_and_only_a_change_runs_it_again() {
         .stdout_has(&["**E1601**", "| quantity |"]);
 }
 
+#[test]
+fn only_the_definition_that_a_step_uses_can_make_it_lenient() {
+    let definition = |domain: &str, on_fail: &str| {
+        format!(
+            "@module(domain={domain})\nStep: Size needs amount decimal(10, 2) gives size string\n  \
+             @then \"has a size\": size is not null\n  \
+             @do   size = case when amount < 250 then 'small' end\n{on_fail}\n"
+        )
+    };
+
+    for (domain, exit_code) in [("strict", 1), ("lenient", 0)] {
+        let space = shop(false);
+        let feature = format!(
+            "Feature: Shop\n\n{}{}Scenario: Size\n  \
+             @source(type=csv, path=\"data/orders.csv\", contract=Order) as orders\n  \
+             @step(name=Size, domain={domain})\n  \
+             @sink(type=csv, path=\"out/size.csv\")\n",
+            definition("strict", ""),
+            definition("lenient", "  @on_fail(quarantine)\n"),
+        );
+        space.write(PATH, feature);
+
+        let run = space.runi(&["test", "--properties", "--rows", "8"]);
+        let findings: &[&str] = if exit_code == 0 { &[] } else { &["E1603"] };
+        run.exits(exit_code).stdout_has(findings);
+    }
+}
+
 /// The findings are accepted, so no time is spent on shrinking them.
 #[test]
 fn products_and_a_key_with_the_clock_are_tried() {
