@@ -38,6 +38,10 @@ pub struct StoredHead {
     /// `None` if the file was skipped as a copy, and so has delivered no rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) fingerprint: Option<Fingerprint>,
+    /// See [`FileHead::first_record`]. `None` if the file has a single record, or if the scenario reads
+    /// sensitive fields, because it could confirm a guess of their values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) first_record: Option<Fingerprint>,
     /// The digest of the delivered content, if it is not that of the stored file: the file is
     /// compressed, or has been replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,6 +61,19 @@ impl StoredHead {
     }
 }
 
+/// Delivered content whose name another content has taken.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplacedHead {
+    #[serde(flatten)]
+    pub(super) head: StoredHead,
+    /// The size of the stored file.
+    #[serde(default)]
+    pub(super) bytes: u64,
+    /// Includes malformed records.
+    #[serde(default)]
+    pub(super) records: u64,
+}
+
 /// Fingerprints of the start of a file. They include its Hive partition, because the same content
 /// means other rows in another partition.
 #[derive(Debug)]
@@ -64,6 +81,9 @@ pub(super) struct FileHead {
     pub(super) whole: Fingerprint,
     /// What [`Self::whole`] would be if the file had fewer lines.
     prefixes: Vec<Fingerprint>,
+    /// What [`Self::whole`] would be if the file ended with the first line after its header. It
+    /// proves nothing, but selects the files to compare a short one with.
+    pub(super) first_record: Option<Fingerprint>,
 }
 
 impl FileHead {
@@ -77,6 +97,7 @@ impl FileHead {
         let mut head = Self {
             whole: Fingerprint::of(partition),
             prefixes: Vec::new(),
+            first_record: None,
         };
 
         let content = decompress(file)?;
@@ -103,6 +124,7 @@ impl FileHead {
             return self.push_all(text);
         }
 
+        let has_header = matches!(&spec.location.format, StorageFormat::Csv(csv) if csv.header);
         let (skipped, lines) = (shape.skip as usize, text.split(b'\n').enumerate());
         for (index, line) in lines.take(HEAD_LINES.saturating_add(skipped)) {
             let line = line?;
@@ -113,6 +135,9 @@ impl FileHead {
 
             self.prefixes.push(self.whole);
             self.push(line.strip_suffix(b"\r").unwrap_or(&line));
+            if index - skipped == usize::from(has_header) {
+                self.first_record = Some(self.whole);
+            }
         }
         Ok(())
     }
@@ -126,6 +151,16 @@ impl FileHead {
 
     fn push(&mut self, part: &[u8]) {
         self.whole = Fingerprint::of([&self.whole.to_bits().to_be_bytes(), part]);
+    }
+
+    /// What the [`StoredHead`] of a file that starts with this one has as its fingerprint or, if
+    /// this one is too short for that, as its first record.
+    pub(super) fn search_key(&self) -> Option<Fingerprint> {
+        if self.prefixes.len() < HEAD_LINES {
+            self.first_record
+        } else {
+            Some(self.whole)
+        }
     }
 
     /// The heads of the files that this one may repeat.
@@ -152,8 +187,8 @@ pub(super) struct Original<'a> {
     pub(super) contains_copy: bool,
 }
 
-/// A file that has changed or arrived since the last run.
-pub(super) struct ChangedFile<'a> {
+/// A file that has changed or arrived since the last run, or that may start with such a file.
+pub(super) struct CandidateFile<'a> {
     pub(super) file: &'a DataFile,
     pub(super) head: FileHead,
     /// Whether no run has delivered any of its records. Only such a file can be a copy.
@@ -162,7 +197,7 @@ pub(super) struct ChangedFile<'a> {
     pub(super) has_gap: bool,
 }
 
-/// A file of this run that shorter ones may repeat.
+/// A listed file that shorter ones may repeat.
 #[derive(Clone, Copy)]
 struct LongerFile<'a> {
     file: &'a DataFile,
@@ -170,24 +205,24 @@ struct LongerFile<'a> {
     is_delivered: bool,
 }
 
-/// Finds the unread files that repeat `delivered` content or another `changed` file, and returns
+/// Finds the unread files that repeat `delivered` content or another of the `candidates`, and returns
 /// their originals by path. Among unread files, the longest is the original, and then the oldest.
 ///
 /// # Errors
 /// If a file whose head matches another one cannot be read.
 pub(super) fn find_copies<'a>(
     spec: &SourceSpec<'_>,
-    changed: &'a [ChangedFile<'a>],
+    candidates: &'a [CandidateFile<'a>],
     delivered: impl Iterator<Item = DeliveredContent<'a>>,
     decompress: Decompress<'_>,
 ) -> Result<HashMap<&'a str, Original<'a>>, StorageError> {
-    // The number of changed files that start with each head.
+    // The number of candidates that start with each head.
     let mut counts: HashMap<Fingerprint, usize> = HashMap::new();
-    for head in changed.iter().flat_map(|it| it.head.candidates()) {
+    for head in candidates.iter().flat_map(|it| it.head.candidates()) {
         *counts.entry(head).or_default() += 1;
     }
 
-    // There are usually far fewer changed files than known ones.
+    // There are usually far fewer candidates than known files.
     let mut delivered_heads = HashMap::new();
     let mut contents = HashMap::new();
     for content in delivered.filter(|content| counts.contains_key(&content.head)) {
@@ -199,14 +234,17 @@ pub(super) fn find_copies<'a>(
 
     // Only the possible copies are read in full.
     let (mut suspects, mut others) = (Vec::new(), Vec::new());
-    for changed in changed {
-        let mut heads = changed.head.candidates();
-        let may_be_copy = counts.get(&changed.head.whole) > Some(&1)
+    for candidate in candidates {
+        let mut heads = candidate.head.candidates();
+        let may_be_copy = counts.get(&candidate.head.whole) > Some(&1)
             || heads.any(|head| delivered_heads.contains_key(&head));
-        if changed.is_unread && may_be_copy {
-            suspects.push((changed, FileContent::read(spec, changed.file, decompress)?));
+        if candidate.is_unread && may_be_copy {
+            suspects.push((
+                candidate,
+                FileContent::read(spec, candidate.file, decompress)?,
+            ));
         } else {
-            others.push(changed);
+            others.push(candidate);
         }
     }
     suspects.sort_by_key(|(it, content)| {
@@ -214,11 +252,11 @@ pub(super) fn find_copies<'a>(
         (Reverse(length), it.file.modified_at())
     });
 
-    // For the head of each suspect, a file of this run that starts with it.
+    // For the head of each suspect, a listed file that starts with it.
     let wanted: HashSet<_> = suspects.iter().map(|(it, _)| it.head.whole).collect();
-    let add_longer = |files: &mut HashMap<_, _>, changed: &ChangedFile<'a>, is_delivered| {
-        let file = changed.file;
-        for head in changed.head.candidates().filter(|it| wanted.contains(it)) {
+    let add_longer = |files: &mut HashMap<_, _>, candidate: &CandidateFile<'a>, is_delivered| {
+        let file = candidate.file;
+        for head in candidate.head.candidates().filter(|it| wanted.contains(it)) {
             let longer = LongerFile { file, is_delivered };
             let known: &mut LongerFile<'a> = files.entry(head).or_insert(longer);
             if !known.is_delivered {
@@ -227,13 +265,13 @@ pub(super) fn find_copies<'a>(
         }
     };
     let mut longer_files = HashMap::new();
-    for changed in others {
-        add_longer(&mut longer_files, changed, !changed.has_gap);
+    for candidate in others {
+        add_longer(&mut longer_files, candidate, !candidate.has_gap);
     }
 
     let mut copies = HashMap::new();
-    for (changed, content) in suspects {
-        let ChangedFile { file, head, .. } = changed;
+    for (candidate, content) in suspects {
+        let CandidateFile { file, head, .. } = candidate;
         let keys = content.digests().map(|it| (head.whole, it.to_owned()));
         let mut container = keys.clone().find_map(|key| contents.get(&key).copied());
 
@@ -256,7 +294,7 @@ pub(super) fn find_copies<'a>(
             contains_copy: container.is_some(),
         });
         let is_delivered = original.is_none_or(|original| original.contains_copy);
-        add_longer(&mut longer_files, changed, is_delivered);
+        add_longer(&mut longer_files, candidate, is_delivered);
 
         if let Some(original) = original {
             copies.insert(&*file.name, original);

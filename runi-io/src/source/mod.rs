@@ -32,7 +32,7 @@ pub use change_feed::{
     SnapshotTransactions, TargetKey,
 };
 pub use comparison::{ColumnComparison, Comparator};
-pub use copies::{Decompress, StoredHead};
+pub use copies::{Decompress, ReplacedHead, StoredHead};
 pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 pub use demand::SourceDemand;
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};

@@ -2,8 +2,8 @@
 
 use super::SourceSpec;
 use super::copies::{
-    ChangedFile, Decompress, DeliveredContent, FileContent, FileHead, Original, StoredHead,
-    find_copies,
+    CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, Original, ReplacedHead,
+    StoredHead, find_copies,
 };
 use super::file::DataFile;
 use crate::dataset::Fingerprint;
@@ -28,6 +28,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
 const HIDDEN_PREFIX: &str = "blake3:";
+
+/// The number of unchanged files that a new one is compared with. Without a limit, a first line that
+/// all files share would make each run open all of them.
+const MAX_ORIGINALS: usize = 16;
 
 /// Files by [`ReadBefore::name`], each as the last run has read it.
 pub type ReadFiles = BTreeMap<String, FileStamp>;
@@ -57,7 +61,7 @@ pub struct FileStamp {
     /// The heads of the delivered contents that this one has replaced. Their copies can still
     /// arrive, as when a rotated log is compressed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub replaced_heads: BTreeSet<StoredHead>,
+    pub replaced_heads: BTreeSet<ReplacedHead>,
     /// The hidden names of the file's earlier contents, which [`add_files`] removes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub supersedes: Vec<String>,
@@ -73,7 +77,9 @@ pub fn add_files(files: &mut ReadFiles, added: ReadFiles) {
             };
 
             let is_continued = |head: &StoredHead| stamp.heads.iter().any(|it| it.continues(head));
-            earlier.heads.retain(|head| !is_continued(head));
+            if stamp.bytes >= earlier.bytes {
+                earlier.heads.retain(|head| !is_continued(head));
+            }
             stamp.replace(earlier);
         }
         files.insert(name, stamp);
@@ -92,8 +98,19 @@ impl FileStamp {
         for mut head in earlier.heads {
             if head.fingerprint.is_some() && earlier.records > 0 {
                 head.digest.get_or_insert_with(|| earlier.digest.clone());
-                self.replaced_heads.insert(head);
+                head.first_record = None;
+                self.replaced_heads.insert(ReplacedHead {
+                    head,
+                    bytes: earlier.bytes,
+                    records: earlier.records,
+                });
             }
+        }
+    }
+
+    fn forget_first_record(&mut self) {
+        for head in &mut self.heads {
+            head.first_record = None;
         }
     }
 
@@ -307,6 +324,9 @@ type NamedStamps<'a> = Vec<(&'a str, &'a FileStamp)>;
 
 type ComparedFile<'a> = (DataFile, FileState<'a>);
 
+/// A listed file, with its [`StoredHead::has_gap`].
+type FileWithGap<'a> = (&'a DataFile, &'a Content, bool);
+
 /// How a file relates to what earlier runs have read.
 enum FileState<'a> {
     New,
@@ -327,6 +347,13 @@ enum Content {
     /// None of them, but the file is read so that the checkpoint stores its current state.
     Skipped,
     Old,
+}
+
+impl Content {
+    /// The [`StoredHead::has_gap`] of a changed file.
+    fn has_gap(&self) -> bool {
+        matches!(self, Self::Skipped | Self::Grown { has_gap: true, .. })
+    }
 }
 
 impl ReadBefore {
@@ -588,6 +615,11 @@ impl ReadBefore {
         let kept = kept.filter(|head| !is_checked(&head.source));
         let checked = checks.into_iter().flat_map(BTreeMap::values);
         stamp.heads = kept.chain(checked.map(|it| &it.head)).cloned().collect();
+
+        // No other file can be the start of a single record.
+        if file.rows < 2 || self.privacy.has_any_sensitive() {
+            stamp.forget_first_record();
+        }
         stamp
     }
 
@@ -670,6 +702,11 @@ impl ReadBefore {
                 stamp.at = now;
                 stamp.set_identities(self.identities_of(path));
             }
+        }
+
+        // A label may have been added since the files were read.
+        if self.privacy.has_any_sensitive() {
+            files.values_mut().for_each(FileStamp::forget_first_record);
         }
         files
     }
@@ -880,10 +917,10 @@ impl ReadBefore {
 
     /// Returns the paths of the `files` that repeat the records of another file. None of their rows
     /// are delivered.
-    fn detect_copies<'f>(
+    fn detect_copies(
         &self,
         spec: &SourceSpec<'_>,
-        files: &'f [(DataFile, Content)],
+        files: &[(DataFile, Content)],
         decompress: Decompress<'_>,
     ) -> Result<HashSet<Arc<str>>, StorageError> {
         let policy = self.on_copy.get(spec.name).copied();
@@ -891,32 +928,23 @@ impl ReadBefore {
             return Ok(HashSet::new());
         };
 
-        let read_head = |(file, content): &'f (DataFile, Content)| {
-            Ok(ChangedFile {
-                file,
-                head: FileHead::read(spec, file, decompress)?,
-                is_unread: matches!(content, Content::New),
-                has_gap: matches!(
-                    content,
-                    Content::Skipped | Content::Grown { has_gap: true, .. }
-                ),
-            })
-        };
-        let changed: Vec<Result<_, StorageError>> = files
-            .par_iter()
-            .filter(|(_, content)| !matches!(content, Content::Old))
-            .map(read_head)
-            .collect();
-        let changed = changed.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let copies = find_copies(spec, &changed, self.delivered_contents(spec), decompress)?;
+        let changed = files.iter().filter(|(_, it)| !matches!(it, Content::Old));
+        let changed = changed.map(|(file, content)| (file, content, content.has_gap()));
+        let mut candidates = read_candidates(spec, changed.collect(), decompress)?;
+        let changed_count = candidates.len();
+
+        // Only the bytes of an original can show that it contains an outdated copy.
+        let originals = self.possible_originals(spec, files, &candidates);
+        candidates.extend(read_candidates(spec, originals, decompress)?);
+        let copies = find_copies(spec, &candidates, self.delivered_contents(spec), decompress)?;
 
         let skips = policy == CopyPolicy::Skip;
-        for ChangedFile {
+        for CandidateFile {
             file,
             head,
             has_gap,
             ..
-        } in &changed
+        } in candidates.iter().take(changed_count)
         {
             let original = copies.get(&*file.name).copied();
             let verdict = original.map_or(CopyVerdict::NoCopy, |original| {
@@ -932,12 +960,54 @@ impl ReadBefore {
             let head = StoredHead {
                 source: spec.name.to_owned(),
                 fingerprint: original.is_none().then_some(head.whole),
+                first_record: head.first_record,
                 digest,
-                has_gap: *has_gap,
+                has_gap: *has_gap || original.is_some_and(|it| !it.contains_copy),
             };
             self.record_copy_check(file, CopyCheck { head, verdict });
         }
         Ok(copies.into_keys().map(Arc::from).collect())
+    }
+
+    /// The unchanged `files` that may start with the content of an unread one of the `changed` files.
+    fn possible_originals<'f>(
+        &self,
+        spec: &SourceSpec<'_>,
+        files: &'f [(DataFile, Content)],
+        changed: &[CandidateFile<'_>],
+    ) -> Vec<FileWithGap<'f>> {
+        let unread = changed.iter().filter(|it| it.is_unread);
+        let keys: HashSet<_> = unread.filter_map(|it| it.head.search_key()).collect();
+        let matching_key = |head: &StoredHead| {
+            let mut stored = head.fingerprint.into_iter().chain(head.first_record);
+            stored.find(|key| keys.contains(key))
+        };
+
+        // Scanning the checkpoint is much cheaper than looking up each listed file.
+        let mut all_heads = self.files.values().flat_map(|stamp| &stamp.heads);
+        if all_heads.all(|head| matching_key(head).is_none()) {
+            return Vec::new();
+        }
+
+        let renames = lock(&self.renames);
+        let mut matches: BTreeMap<Fingerprint, Vec<_>> = BTreeMap::new();
+        for (file, content) in files.iter().filter(|(_, it)| matches!(it, Content::Old)) {
+            if let Some(stamp) = renames.get(&self.files, &file.name)
+                && let Some(head) = self.stored_head(spec, stamp)
+                && let Some(key) = matching_key(head)
+            {
+                let original = (file, content, head.has_gap);
+                matches.entry(key).or_default().push((stamp.at, original));
+            }
+        }
+
+        let mut originals = Vec::new();
+        for mut of_key in matches.into_values() {
+            of_key.sort_by_key(|(at, _)| *at);
+            let newest = of_key.into_iter().rev().take(MAX_ORIGINALS);
+            originals.extend(newest.map(|(_, original)| original));
+        }
+        originals
     }
 
     fn record_copy_check(&self, file: &DataFile, check: CopyCheck) {
@@ -964,7 +1034,7 @@ impl ReadBefore {
         spec: &'a SourceSpec<'_>,
     ) -> impl Iterator<Item = DeliveredContent<'a>> {
         let heads = self.files.iter().flat_map(|(name, stamp)| {
-            let replaced = stamp.replaced_heads.iter().map(|head| (head, false));
+            let replaced = stamp.replaced_heads.iter().map(|it| (&it.head, false));
             let current = stamp.heads.iter().filter(|_| stamp.records > 0);
             let heads = replaced.chain(current.map(|head| (head, true)));
             heads.map(move |(head, is_current)| (name.as_str(), stamp, head, is_current))
@@ -1033,16 +1103,16 @@ impl ReadBefore {
     ) -> Result<Content, StorageError> {
         let head = self.stored_head(spec, stamp);
         let was_skipped_copy = head.is_some_and(|head| head.fingerprint.is_none());
+        let replaced = stamp.replaced_heads.iter().filter(|it| {
+            it.head.source == spec.name || !self.on_copy.contains_key(&it.head.source)
+        });
 
         if stamp.records == 0 || was_skipped_copy {
             Ok(Content::New)
-        } else if !self.is_grouped_by_name(spec) && has_only_grown(spec, file, stamp)? {
+        } else if !self.is_grouped_by_name(spec)
+            && let Some(records) = resume_position(spec, file, stamp, replaced)?
+        {
             let has_gap = head.is_none_or(|head| head.has_gap);
-            if has_gap && is_restored(spec, file, stamp)? {
-                return Ok(Content::Skipped);
-            }
-
-            let records = stamp.records;
             Ok(Content::Grown { records, has_gap })
         } else {
             self.apply_rewrite_policy(spec, file)
@@ -1070,13 +1140,32 @@ impl ReadBefore {
                      last run a name that the source matches; otherwise, restore it and put new \
                      rows in a separate file, replace all rows with those of the current files \
                      with `runi run {scenario} --full-refresh`, or never load the current content \
-                     of each file that has this error with `runi run {scenario} --accept-gaps`",
+                     of each file that has this error, or of its new copies, with \
+                     `runi run {scenario} --accept-gaps`",
                     spec.name,
                     self.privacy.shown_path(spec.name, &file.name)
                 ),
             }),
         }
     }
+}
+
+/// Reads the heads of the `files` in parallel, and fails with the error of the first one.
+fn read_candidates<'f>(
+    spec: &SourceSpec<'_>,
+    files: Vec<FileWithGap<'f>>,
+    decompress: Decompress<'_>,
+) -> Result<Vec<CandidateFile<'f>>, StorageError> {
+    let read = |(file, content, has_gap): FileWithGap<'f>| {
+        Ok(CandidateFile {
+            file,
+            head: FileHead::read(spec, file, decompress)?,
+            is_unread: matches!(content, Content::New),
+            has_gap,
+        })
+    };
+    let results: Vec<_> = files.into_par_iter().map(read).collect();
+    results.into_iter().collect()
 }
 
 /// Returns a predicate for the paths that a source would list.
@@ -1117,38 +1206,53 @@ fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
 }
 
-/// Whether a file again has the content that the source delivered before it was rewritten.
-fn is_restored(
+/// The number of old records at the start of a file, if it provably continues with whole new ones.
+///
+/// A file that was truncated and then restored resumes after the longest of its `replaced` contents.
+fn resume_position<'a>(
     spec: &SourceSpec<'_>,
     file: &DataFile,
     stamp: &FileStamp,
-) -> Result<bool, StorageError> {
-    let current = Some(content_digest(file)?);
-    let mut replaced = stamp.replaced_heads.iter();
-    Ok(replaced.any(|head| head.source == spec.name && !head.has_gap && head.digest == current))
-}
-
-/// Whether a file provably starts with the records that it had, and continues with whole new ones.
-fn has_only_grown(
-    spec: &SourceSpec<'_>,
-    file: &DataFile,
-    stamp: &FileStamp,
-) -> Result<bool, StorageError> {
+    replaced: impl Iterator<Item = &'a ReplacedHead>,
+) -> Result<Option<u64>, StorageError> {
     let dialect = match &spec.location.format {
         StorageFormat::Csv(dialect) => Some(dialect),
         StorageFormat::FixedWidth(_) => None,
         StorageFormat::Json { .. } if spec.location.shape.root.is_none() => None,
-        _ => return Ok(false),
+        _ => return Ok(None),
     };
-    if file.compression != Compression::None
-        || file.bytes <= stamp.bytes
-        || prefix_digest(file, stamp.bytes)? != stamp.digest
-    {
-        return Ok(false);
+    if file.compression != Compression::None || file.bytes <= stamp.bytes {
+        return Ok(None);
+    }
+
+    let mut prefixes: Vec<_> = replaced
+        .filter(|it| stamp.bytes < it.bytes && it.bytes <= file.bytes)
+        .collect();
+    prefixes.sort_by_key(|it| it.bytes);
+
+    // One pass hashes all prefixes, because a rotated log can have many replaced contents.
+    let read_error = |error| StorageError::io("read", &*file.name)(error);
+    let (mut content, mut hasher) = (file.open()?.reader(), blake3::Hasher::new());
+    let mut digest_up_to = |bytes: u64| {
+        let rest = content.by_ref().take(bytes - hasher.count());
+        hasher.update_reader(rest).map_err(read_error)?;
+        Ok::<_, StorageError>(digest(hasher.finalize()))
+    };
+    if digest_up_to(stamp.bytes)? != stamp.digest {
+        return Ok(None);
+    }
+
+    let (mut bytes, mut records) = (stamp.bytes, stamp.records);
+    for prefix in prefixes {
+        if prefix.head.digest == Some(digest_up_to(prefix.bytes)?) {
+            (bytes, records) = (prefix.bytes, prefix.records);
+        }
     }
 
     let reader = BufReader::new(file.open()?.reader());
-    is_record_boundary(reader, stamp.bytes, dialect).map_err(StorageError::io("read", &*file.name))
+    let is_boundary =
+        bytes == file.bytes || is_record_boundary(reader, bytes, dialect).map_err(read_error)?;
+    Ok(is_boundary.then_some(records))
 }
 
 /// Whether `offset` is next to a line break that is not inside of a quoted cell. Otherwise, the

@@ -1,6 +1,7 @@
 //! With `since=last`, an append never stores the rows of a copied file twice, unless the source has
 //! `copies=load`.
 
+use super::cursors::checkpoints;
 use super::support::Fixture;
 use std::ops::Range;
 
@@ -90,6 +91,58 @@ fn a_copy_that_arrives_with_its_original_fails() {
 
         fixture.request().accept_gaps().run().succeeds();
         assert_eq!(stored(&fixture), Vec::from_iter(0..100));
+    }
+}
+
+#[test]
+fn an_outdated_copy_has_the_same_verdict_as_in_a_full_refresh() {
+    type Render = fn(Range<i64>) -> String;
+    let json: Render = |ids| ids.map(|id| format!("{{\"id\": {id}}}\n")).collect();
+
+    for (format, render) in [("csv", csv as Render), ("json", json)] {
+        for (original, copy) in [(2, 1), (100, 1), (100, 30), (100, 31), (100, 32), (100, 50)] {
+            let fixture = fixture("");
+            fixture.replace(FEATURE, "type=csv", &format!("type={format}"));
+            let path = |name: &str| format!("in/{name}.{format}");
+            fixture.write(&path("a"), render(0..original));
+            fixture.run(1);
+
+            fixture.write(&path("b"), render(0..copy));
+            let message = ["E0854", "repeats the content of", &path("a")];
+            fixture.run_all().fails().errors_contain(&message);
+
+            fixture.replace(FEATURE, "since=last", "since=last, copies=skip");
+            fixture.run(1);
+            assert_eq!(stored(&fixture), Vec::from_iter(0..original));
+
+            fixture.request().full_refresh().run().succeeds();
+            assert_eq!(stored(&fixture), Vec::from_iter(0..original));
+        }
+    }
+}
+
+#[test]
+fn a_short_file_that_only_shares_its_first_record_is_loaded() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/a.csv", csv(0..3));
+    fixture.run(1);
+
+    fixture.write("in/b.csv", "id\n0\n7\n");
+    fixture.run(1);
+    assert_eq!(stored(&fixture), [0, 0, 1, 2, 7]);
+}
+
+#[test]
+fn an_outdated_copy_of_a_skipped_rewrite_is_not_ignored() {
+    for end in [105, 140] {
+        let fixture = fixture(", copies=skip");
+        fixture.write("in/a.csv", csv(0..2));
+        fixture.run(1);
+        fixture.write("in/a.csv", csv(100..150));
+        fixture.request().accept_gaps().run().succeeds();
+
+        fixture.write("in/b.csv", csv(100..end));
+        fixture.run_all().fails().errors_contain(&["E0854"]);
     }
 }
 
@@ -237,17 +290,51 @@ fn a_copy_that_arrives_with_a_skipped_rewrite_is_listed_as_a_gap() {
 }
 
 #[test]
-fn a_truncated_file_that_is_restored_is_not_resumed() {
+fn a_truncated_file_that_is_restored_resumes_after_its_delivered_records() {
     let fixture = fixture("");
     fixture.write("in/a.csv", csv(0..50));
     fixture.run(1);
-    fixture.write("in/a.csv", csv(0..40));
-    fixture.request().accept_gaps().run().succeeds();
 
-    for end in [50, 51] {
-        fixture.write("in/a.csv", csv(0..end));
+    for (round, restored) in [50, 55, 56].into_iter().enumerate() {
+        fixture.write("in/a.csv", csv(0..40));
+        fixture.request().accept_gaps().run().succeeds();
+        if round == 2 {
+            fixture.replace(FEATURE, "as src", "as items");
+        }
+
+        for end in [restored, restored + 1] {
+            fixture.write("in/a.csv", csv(0..end));
+            fixture.run(1);
+            assert_eq!(stored(&fixture), Vec::from_iter(0..end));
+        }
+    }
+}
+
+#[test]
+fn a_skipped_copy_stands_in_for_its_removed_original() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/a.csv", csv(0..100));
+    fixture.run(1);
+
+    std::fs::remove_file(fixture.path("in/a.csv")).unwrap();
+    fixture.write("in/a.csv.zst", compressed(&csv(0..100)));
+    fixture.run(1);
+
+    fixture.write("in/b.csv", csv(0..5));
+    fixture.run(1);
+    assert_eq!(stored(&fixture), Vec::from_iter(0..100));
+}
+
+#[test]
+fn a_checkpoint_has_no_fingerprint_of_a_sensitive_first_record() {
+    for (label, is_stored) in [("", true), ("@pii(name) @mask(redact)", false)] {
+        let fixture = fixture("");
+        let contract = format!("Contract: Item\n  id int64 @required\n  name string {label}\n");
+        fixture.write("contracts/item.contract", contract);
+        fixture.write("in/a.csv", "id,name\n1,Ann\n2,Bob\n");
         fixture.run(1);
-        assert_eq!(stored(&fixture), Vec::from_iter(0..end));
+
+        assert_eq!(checkpoints(&fixture).contains("first_record"), is_stored);
     }
 }
 

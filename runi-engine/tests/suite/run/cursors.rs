@@ -57,7 +57,7 @@ fn stored(fixture: &Fixture, column: &str) -> Vec<i64> {
 }
 
 /// The decompressed checkpoints of all versions of the target.
-fn checkpoints(fixture: &Fixture) -> String {
+pub(super) fn checkpoints(fixture: &Fixture) -> String {
     let states = fixture.contents("out/dst/_delta_log/_runi");
     let texts = states.values().map(|bytes| {
         let writers = DatasetState::decode(bytes).unwrap().writers;
