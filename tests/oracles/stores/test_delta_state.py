@@ -1,6 +1,7 @@
 """The state of a Delta table: its cost in S3, and its survival under `deltalake`."""
 
 import urllib.parse
+from collections import Counter
 
 import pytest
 from deltalake import DeltaTable
@@ -96,6 +97,52 @@ def test_an_incremental_run_lists_its_source_once_to_plan_and_once_to_read(
 
     # The run has recorded the versions from planning, so the scenario is fresh.
     assert count_listings() == 1
+
+
+def test_renamed_and_outdated_objects_are_copies(runi, s3, tmp_path):
+    feature = NEW_FILES.replace("in/*.csv", "s3://bucket/landing/*.csv")
+    workspace = Workspace(runi, tmp_path, files(feature), s3.settings)
+
+    def put(name, rows):
+        lines = ["id", *map(str, range(rows)), ""]
+        s3.put(f"landing/{name}.csv", "\n".join(lines).encode())
+
+    put("original", 100)
+    workspace.run("run")
+
+    put("outdated", 3)
+    assert "E0854" in workspace.run("run", exit=1)
+
+    skipping = feature.replace("since=last", "since=last, copies=skip")
+    workspace.write("features/load.dsl", skipping)
+    workspace.run("run")
+
+    put("renamed", 100)
+    s3.delete("landing/original.csv")
+    workspace.run("run")
+    assert ids("s3://bucket/small", s3.reader) == list(range(100))
+
+
+def test_a_shared_first_record_compares_a_limited_number_of_objects(runi, s3, tmp_path):
+    endpoint = urllib.parse.urlparse(s3.endpoint)
+    proxy = Proxy(Request, (endpoint.hostname, endpoint.port))
+    settings = s3.settings | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}"}
+    feature = NEW_FILES.replace("in/*.csv", "s3://bucket/landing/*.csv")
+    workspace = Workspace(runi, tmp_path, files(feature), settings)
+
+    for number in range(1, 41):
+        s3.put(f"landing/{number}.csv", f"id\n0\n{number}\n".encode())
+    workspace.run("run")
+
+    s3.put("landing/41.csv", b"id\n0\n41\n")
+    reads = Counter()
+    with proxy.following(lambda request: reads.update([request.path])):
+        workspace.run("run")
+
+    # Each recent object is hashed once, because the store's clock may be skewed.
+    old = [reads[f"/bucket/landing/{number}.csv"] for number in range(1, 41)]
+    assert Counter(old) == {1: 24, 2: 16}
+    assert ids("s3://bucket/small", s3.reader) == [0] * 41 + list(range(1, 42))
 
 
 @pytest.mark.parametrize("labels", ["", "@pii(email) @access(support)"])
