@@ -231,11 +231,16 @@ impl Cluster {
     fn wait_for_leader(&self, directory: &Path, not: &str) {
         let start = Instant::now();
         let leads = |line: &str| line.contains(" leader") && !line.starts_with(not);
-        while !String::from_utf8_lossy(&self.run(directory, &["cluster", "status"]).stdout)
-            .lines()
-            .any(leads)
-        {
-            assert!(start.elapsed() < TIMEOUT, "nobody leads");
+        loop {
+            let status = self.run(directory, &["cluster", "status"]);
+            if String::from_utf8_lossy(&status.stdout).lines().any(leads) {
+                return;
+            }
+            assert!(
+                start.elapsed() < TIMEOUT,
+                "no server has succeeded `{not}`: {status:?}"
+            );
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
 
@@ -369,7 +374,13 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for process in self.nodes.values_mut() {
+        for (name, process) in &mut self.nodes {
+            if std::thread::panicking() {
+                let log = std::fs::read_to_string(self.home.path().join(format!("{name}.log")));
+                let exit = process.try_wait();
+                eprintln!("node `{name}`, exit {exit:?}:\n{}", log.unwrap_or_default());
+            }
+
             let _ = process.kill();
             let _ = process.wait();
         }
