@@ -32,7 +32,8 @@ def pytest_collection_modifyitems(config, items):
 
 def pytest_terminal_summary(terminalreporter):
     """Reports skipped tests to `cargo xtask`, which checks them against an allowlist."""
-    if path := os.environ.get("RUNI_SKIP_LOG"):
+    is_worker = hasattr(terminalreporter.config, "workerinput")
+    if (path := os.environ.get("RUNI_SKIP_LOG")) and not is_worker:
         with open(path, "a") as log:
             for outcome in ("skipped", "xfailed"):
                 for report in terminalreporter.stats.get(outcome, []):

@@ -117,8 +117,8 @@ fn example(project: &Project, options: &Options) -> Result<()> {
 fn test(project: &Project, options: &Options) -> Result<()> {
     let mut command = cargo(project, options.tier, "cargo test --workspace");
 
-    // Many tests wait for child processes, so one thread per core would leave cores idle.
-    let threads = thread::available_parallelism()?.get() as u64 + 1;
+    // Many tests wait for timers or the disk, so one thread per core would leave cores idle.
+    let threads = 2 * thread::available_parallelism()?.get() as u64 + 1;
     let mut defaults = vec![("RUST_TEST_THREADS", threads)];
     if let Tier::Soak { seed } = options.tier {
         command.env("PROPTEST_RNG_SEED", seed.to_string());

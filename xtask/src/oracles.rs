@@ -6,9 +6,12 @@ use crate::project::{Project, RunCommand};
 use anyhow::Result;
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::{env, fs};
+use std::{env, fs, thread};
 
 pub(crate) const DIRECTORY: &str = "tests/oracles";
+
+/// Limits the memory of the pytest workers and their servers.
+const MAX_WORKERS: usize = 8;
 
 /// The subdirectories that contain tests.
 pub(crate) fn areas(project: &Project) -> Result<BTreeSet<String>> {
@@ -26,8 +29,12 @@ pub(crate) fn run_area(project: &Project, area: &str, options: &Options) -> Resu
 
 pub(crate) fn smoke(project: &Project, options: &Options) -> Result<()> {
     let areas = areas_containing(project, "pytest.mark.fast")?;
+    // Each worker starts its own servers, and often waits for them.
+    let workers = thread::available_parallelism()?.get().min(MAX_WORKERS - 1) + 1;
+
     pytest(project, options.tier, &areas)?
-        .args(["-m", "fast"])
+        .args(["-m", "fast", "--dist=worksteal"])
+        .arg(format!("--numprocesses={workers}"))
         .args(&options.pytest_args)
         .run()
 }

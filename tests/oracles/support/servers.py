@@ -1,8 +1,10 @@
 """Throwaway servers on loopback ports. `conftest.py` exposes them as fixtures."""
 
 import contextlib
+import itertools
 import os
 import pwd
+import secrets
 import shutil
 import socket
 import subprocess
@@ -17,6 +19,11 @@ import pytest
 
 STARTUP_TIMEOUT_SECONDS = 180
 S3_ACCESS_KEY, S3_SECRET_KEY = "tests", "secret-key"
+# Below the ephemeral range, which outgoing connections use.
+SERVER_PORTS = range(20_000, 32_768)
+
+# Separate test runs on one machine start at different ports.
+_port_counter = itertools.count(secrets.randbelow(len(SERVER_PORTS)))
 
 
 def require(program):
@@ -25,9 +32,16 @@ def require(program):
 
 
 def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
+    """Returns an unused port that no parallel pytest-xdist worker will take before its server starts."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    own_ports = SERVER_PORTS[worker::workers]
+
+    while True:
+        port = own_ports[next(_port_counter) % len(own_ports)]
+        with socket.socket() as listener, contextlib.suppress(OSError):
+            listener.bind(("127.0.0.1", port))
+            return port
 
 
 def is_listening(port, host="127.0.0.1"):
