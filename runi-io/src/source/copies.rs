@@ -27,6 +27,10 @@ const BINARY_HEAD_BYTES: u64 = 4 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
+/// The number of files that a new one is compared with. Without a limit, a first line that all files
+/// share would make each run open all of them.
+pub(super) const MAX_ORIGINALS: usize = 16;
+
 /// Opens a file, and decompresses it if necessary.
 pub type Decompress<'a> = &'a (dyn Fn(&DataFile) -> Result<Box<dyn Read>, StorageError> + Sync);
 
@@ -84,6 +88,8 @@ pub(super) struct FileHead {
     /// What [`Self::whole`] would be if the file ended with the first line after its header. It
     /// proves nothing, but selects the files to compare a short one with.
     pub(super) first_record: Option<Fingerprint>,
+    /// Whether the last line follows a record and has no line break, so that it may have been cut off.
+    has_open_line: bool,
 }
 
 impl FileHead {
@@ -98,6 +104,7 @@ impl FileHead {
             whole: Fingerprint::of(partition),
             prefixes: Vec::new(),
             first_record: None,
+            has_open_line: false,
         };
 
         let content = decompress(file)?;
@@ -125,14 +132,19 @@ impl FileHead {
         }
 
         let has_header = matches!(&spec.location.format, StorageFormat::Csv(csv) if csv.header);
-        let (skipped, lines) = (shape.skip as usize, text.split(b'\n').enumerate());
-        for (index, line) in lines.take(HEAD_LINES.saturating_add(skipped)) {
-            let line = line?;
+        let (skipped, mut line) = (shape.skip as usize, Vec::new());
+        for index in 0..HEAD_LINES.saturating_add(skipped) {
+            line.clear();
+            if text.read_until(b'\n', &mut line)? == 0 {
+                break;
+            }
             // A preamble often has the time of the export.
             if index < skipped {
                 continue;
             }
 
+            let has_line_break = line.pop_if(|byte| *byte == b'\n').is_some();
+            self.has_open_line = !has_line_break && self.first_record.is_some();
             self.prefixes.push(self.whole);
             self.push(line.strip_suffix(b"\r").unwrap_or(&line));
             if index - skipped == usize::from(has_header) {
@@ -156,10 +168,18 @@ impl FileHead {
     /// What the [`StoredHead`] of a file that starts with this one has as its fingerprint or, if
     /// this one is too short for that, as its first record.
     pub(super) fn search_key(&self) -> Option<Fingerprint> {
-        if self.prefixes.len() < HEAD_LINES {
+        if self.prefixes.len() < HEAD_LINES || self.has_open_line {
             self.first_record
         } else {
             Some(self.whole)
+        }
+    }
+
+    /// One of the [`Self::candidates`] of each file that starts with the bytes of this one.
+    fn complete_lines(&self) -> Fingerprint {
+        match self.prefixes.last() {
+            Some(prefix) if self.has_open_line => *prefix,
+            _ => self.whole,
         }
     }
 
@@ -197,12 +217,44 @@ pub(super) struct CandidateFile<'a> {
     pub(super) has_gap: bool,
 }
 
-/// A listed file that shorter ones may repeat.
-#[derive(Clone, Copy)]
-struct LongerFile<'a> {
-    file: &'a DataFile,
-    /// Whether all of its rows are delivered by the end of the run.
-    is_delivered: bool,
+/// The listed files that shorter ones may repeat.
+struct LongerFiles<'a> {
+    /// The heads that will be looked up.
+    wanted: HashSet<Fingerprint>,
+    /// By each wanted head that they start with, and by whether all of their rows are delivered by
+    /// the end of the run.
+    files: HashMap<(Fingerprint, bool), Vec<&'a DataFile>>,
+}
+
+impl<'a> LongerFiles<'a> {
+    fn new<'h>(shorter: impl Iterator<Item = &'h FileHead>) -> Self {
+        let wanted = shorter.flat_map(|head| [head.whole, head.complete_lines()]);
+        Self {
+            wanted: wanted.collect(),
+            files: HashMap::new(),
+        }
+    }
+
+    fn add(&mut self, candidate: &CandidateFile<'a>, is_delivered: bool) {
+        let heads = candidate.head.candidates();
+        for head in heads.filter(|head| self.wanted.contains(head)) {
+            let files = self.files.entry((head, is_delivered)).or_default();
+            if files.len() < MAX_ORIGINALS {
+                files.push(candidate.file);
+            }
+        }
+    }
+
+    fn get(&self, head: Fingerprint, is_delivered: bool) -> &[&'a DataFile] {
+        self.files
+            .get(&(head, is_delivered))
+            .map_or(&[], Vec::as_slice)
+    }
+
+    fn first_name(&self, head: Fingerprint) -> Option<&'a str> {
+        let mut files = self.get(head, true).iter().chain(self.get(head, false));
+        files.next().map(|file| &*file.name)
+    }
 }
 
 /// Finds the unread files that repeat `delivered` content or another of the `candidates`, and returns
@@ -236,7 +288,7 @@ pub(super) fn find_copies<'a>(
     let (mut suspects, mut others) = (Vec::new(), Vec::new());
     for candidate in candidates {
         let mut heads = candidate.head.candidates();
-        let may_be_copy = counts.get(&candidate.head.whole) > Some(&1)
+        let may_be_copy = counts.get(&candidate.head.complete_lines()) > Some(&1)
             || heads.any(|head| delivered_heads.contains_key(&head));
         if candidate.is_unread && may_be_copy {
             suspects.push((
@@ -252,21 +304,9 @@ pub(super) fn find_copies<'a>(
         (Reverse(length), it.file.modified_at())
     });
 
-    // For the head of each suspect, a listed file that starts with it.
-    let wanted: HashSet<_> = suspects.iter().map(|(it, _)| it.head.whole).collect();
-    let add_longer = |files: &mut HashMap<_, _>, candidate: &CandidateFile<'a>, is_delivered| {
-        let file = candidate.file;
-        for head in candidate.head.candidates().filter(|it| wanted.contains(it)) {
-            let longer = LongerFile { file, is_delivered };
-            let known: &mut LongerFile<'a> = files.entry(head).or_insert(longer);
-            if !known.is_delivered {
-                *known = longer;
-            }
-        }
-    };
-    let mut longer_files = HashMap::new();
+    let mut longer_files = LongerFiles::new(suspects.iter().map(|(it, _)| &it.head));
     for candidate in others {
-        add_longer(&mut longer_files, candidate, !candidate.has_gap);
+        longer_files.add(candidate, !candidate.has_gap);
     }
 
     let mut copies = HashMap::new();
@@ -278,15 +318,18 @@ pub(super) fn find_copies<'a>(
         // The start of a binary file need not have any rows, so only its digest counts.
         let mut similar = None;
         if container.is_none() && is_text(spec) {
-            let longer = longer_files.get(&head.whole).copied();
-            if let Some(longer) = longer.filter(|longer| longer.is_delivered)
-                && content.is_prefix_of(spec, longer.file, decompress)?
-            {
-                container = Some(Some(&*longer.file.name));
-            }
+            let find_container = |is_delivered| {
+                let files = longer_files.get(head.complete_lines(), is_delivered);
+                content.find_container(spec, files, decompress)
+            };
+            container = find_container(true)?.map(Some);
 
             let earlier = head.candidates().find_map(|it| delivered_heads.get(&it));
-            similar = earlier.copied().or(longer.map(|it| Some(&*it.file.name)));
+            let longer = longer_files.first_name(head.whole);
+            similar = earlier.copied().or(longer.map(Some));
+            if container.or(similar).is_none() {
+                similar = find_container(false)?.map(Some);
+            }
         }
 
         let original = container.or(similar).map(|name| Original {
@@ -294,7 +337,7 @@ pub(super) fn find_copies<'a>(
             contains_copy: container.is_some(),
         });
         let is_delivered = original.is_none_or(|original| original.contains_copy);
-        add_longer(&mut longer_files, candidate, is_delivered);
+        longer_files.add(candidate, is_delivered);
 
         if let Some(original) = original {
             copies.insert(&*file.name, original);
@@ -332,14 +375,20 @@ impl FileContent {
         std::iter::once(self.digest.as_str()).chain(self.compressed_digest.as_deref())
     }
 
-    fn is_prefix_of(
+    /// The name of the first of the `files` that starts with this content.
+    fn find_container<'a>(
         &self,
         spec: &SourceSpec<'_>,
-        file: &DataFile,
+        files: &[&'a DataFile],
         decompress: Decompress<'_>,
-    ) -> Result<bool, StorageError> {
-        let hasher = hash_prefix(spec, file, self.bytes, decompress)?;
-        Ok(digest(hasher.finalize()) == self.digest)
+    ) -> Result<Option<&'a str>, StorageError> {
+        for file in files {
+            let hasher = hash_prefix(spec, file, self.bytes, decompress)?;
+            if digest(hasher.finalize()) == self.digest {
+                return Ok(Some(&file.name));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::SourceSpec;
 use super::copies::{
-    CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, Original, ReplacedHead,
-    StoredHead, find_copies,
+    CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, MAX_ORIGINALS, Original,
+    ReplacedHead, StoredHead, find_copies,
 };
 use super::file::DataFile;
 use crate::dataset::Fingerprint;
@@ -28,10 +28,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
 const HIDDEN_PREFIX: &str = "blake3:";
-
-/// The number of unchanged files that a new one is compared with. Without a limit, a first line that
-/// all files share would make each run open all of them.
-const MAX_ORIGINALS: usize = 16;
 
 /// Files by [`ReadBefore::name`], each as the last run has read it.
 pub type ReadFiles = BTreeMap<String, FileStamp>;
@@ -676,7 +672,7 @@ impl ReadBefore {
         };
 
         let path = self.privacy.shown_path(&file.name, &file.path);
-        (file.rows > 0).then(|| format!("`{path}`, whose rows were loaded from {original}"))
+        (file.rows > 0).then(|| format!("`{path}`, a copy of {original}"))
     }
 
     fn skip(&self, source: &str, path: &str) {

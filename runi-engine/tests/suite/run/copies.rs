@@ -122,6 +122,45 @@ fn an_outdated_copy_has_the_same_verdict_as_in_a_full_refresh() {
 }
 
 #[test]
+fn a_copy_that_is_cut_off_within_a_line_is_recognized() {
+    // The head has 32 lines, including the header.
+    for records in [1, 5, 30, 31, 50] {
+        for arrives_with_original in [false, true] {
+            let fixture = fixture("");
+            fixture.write("in/a.csv", csv(100..200));
+            if !arrives_with_original {
+                fixture.run(1);
+            }
+
+            fixture.write("in/b.csv", csv(100..100 + records) + "1");
+            let message = ["E0854", "`in/b.csv` repeats the content of `in/a.csv`"];
+            fixture.run_all().fails().errors_contain(&message);
+
+            fixture.replace(FEATURE, "since=last", "since=last, copies=skip");
+            fixture.run(1);
+            assert_eq!(stored(&fixture), Vec::from_iter(100..200), "{records}");
+        }
+    }
+}
+
+#[test]
+fn a_last_line_without_a_line_break_is_compared_with_each_possible_original() {
+    let fixture = fixture(", copies=skip");
+    fixture.write("in/a.csv", "id\n0\n12\n");
+    fixture.write("in/b.csv", "id\n0\n34\n");
+    fixture.run(1);
+
+    fixture.write("in/cut.csv", "id\n0\n3");
+    fixture.write("in/other.csv", "id\n0\n5");
+    let notices = fixture.run(1).notices;
+    assert_eq!(
+        notices,
+        ["`copies=skip` ignored `in/cut.csv`, a copy of `in/b.csv`"]
+    );
+    assert_eq!(stored(&fixture), [0, 0, 0, 5, 12, 34]);
+}
+
+#[test]
 fn a_short_file_that_only_shares_its_first_record_is_loaded() {
     let fixture = fixture(", copies=skip");
     fixture.write("in/a.csv", csv(0..3));
@@ -134,14 +173,14 @@ fn a_short_file_that_only_shares_its_first_record_is_loaded() {
 
 #[test]
 fn an_outdated_copy_of_a_skipped_rewrite_is_not_ignored() {
-    for end in [105, 140] {
+    for copy in [csv(100..105), csv(100..105) + "1", csv(100..140)] {
         let fixture = fixture(", copies=skip");
         fixture.write("in/a.csv", csv(0..2));
         fixture.run(1);
         fixture.write("in/a.csv", csv(100..150));
         fixture.request().accept_gaps().run().succeeds();
 
-        fixture.write("in/b.csv", csv(100..end));
+        fixture.write("in/b.csv", copy);
         fixture.run_all().fails().errors_contain(&["E0854"]);
     }
 }
@@ -339,6 +378,32 @@ fn a_checkpoint_has_no_fingerprint_of_a_sensitive_first_record() {
 }
 
 #[test]
+fn a_later_label_removes_the_fingerprints_of_first_records() {
+    let fixture = fixture("");
+    let contract = "Contract: Person\n  id int64 @required\n  name string\n";
+    fixture.write("contracts/person.contract", contract);
+    fixture.replace(
+        FEATURE,
+        "Item, since=last) as src\n",
+        "Person, since=last) as src\n  @step(name=Ids)\n    @do select id from src\n",
+    );
+    fixture.write("in/a.csv", "id,name\n1,Ann\n2,Bob\n");
+    fixture.run(1);
+    let earlier = checkpoints(&fixture);
+    assert!(earlier.contains("first_record"));
+
+    let labeled = "name string @pii(name) @mask(redact)";
+    fixture.replace("contracts/person.contract", "name string", labeled);
+    fixture.write("in/b.csv", "id,name\n3,Cy\n4,Di\n");
+    fixture.run(1);
+
+    // Each table version keeps its own checkpoint.
+    let latest = checkpoints(&fixture).replace(&earlier, "");
+    assert!(latest.contains("in/a.csv"), "{latest}");
+    assert!(!latest.contains("first_record"), "{latest}");
+}
+
+#[test]
 fn a_file_of_a_renamed_source_makes_no_copy_in_another_directory_redundant() {
     let fixture = fixture(", copies=skip");
     fixture.write("in/a.csv", csv(0..2));
@@ -454,7 +519,7 @@ fn a_run_names_the_skipped_copies_up_to_a_limit() {
     assert_eq!(
         [&notices[0], &notices[20]],
         [
-            "`copies=skip` ignored `in/00.csv`, whose rows were loaded from `in/whole.csv`",
+            "`copies=skip` ignored `in/00.csv`, a copy of `in/whole.csv`",
             "`copies=skip` ignored 3 more of the new files"
         ]
     );
