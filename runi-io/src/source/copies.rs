@@ -27,10 +27,6 @@ const BINARY_HEAD_BYTES: u64 = 4 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// The number of files that a new one is compared with. Without a limit, a first line that all files
-/// share would make each run open all of them.
-pub(super) const MAX_ORIGINALS: usize = 16;
-
 /// Opens a file, and decompresses it if necessary.
 pub type Decompress<'a> = &'a (dyn Fn(&DataFile) -> Result<Box<dyn Read>, StorageError> + Sync);
 
@@ -82,14 +78,15 @@ pub struct ReplacedHead {
 /// means other rows in another partition.
 #[derive(Debug)]
 pub(super) struct FileHead {
-    pub(super) whole: Fingerprint,
+    whole: Fingerprint,
+    /// [`Self::whole`] without a last line that has no line break, because the file may have been cut
+    /// off within it. The first record always counts, so that files do not match by their header.
+    pub(super) complete: Fingerprint,
     /// What [`Self::whole`] would be if the file had fewer lines.
     prefixes: Vec<Fingerprint>,
     /// What [`Self::whole`] would be if the file ended with the first line after its header. It
     /// proves nothing, but selects the files to compare a short one with.
     pub(super) first_record: Option<Fingerprint>,
-    /// Whether the last line follows a record and has no line break, so that it may have been cut off.
-    has_open_line: bool,
 }
 
 impl FileHead {
@@ -100,11 +97,12 @@ impl FileHead {
     ) -> Result<Self, StorageError> {
         let partition = hive::values(&file.name)
             .flat_map(|(column, value)| [column, value.unwrap_or_default()]);
+        let empty = Fingerprint::of(partition);
         let mut head = Self {
-            whole: Fingerprint::of(partition),
+            whole: empty,
+            complete: empty,
             prefixes: Vec::new(),
             first_record: None,
-            has_open_line: false,
         };
 
         let content = decompress(file)?;
@@ -132,23 +130,29 @@ impl FileHead {
         }
 
         let has_header = matches!(&spec.location.format, StorageFormat::Csv(csv) if csv.header);
-        let (skipped, mut line) = (shape.skip as usize, Vec::new());
-        for index in 0..HEAD_LINES.saturating_add(skipped) {
-            line.clear();
+
+        // A preamble often has the time of the export.
+        for _ in 0..shape.skip {
+            if text.skip_until(b'\n')? == 0 {
+                break;
+            }
+        }
+
+        for index in 0..HEAD_LINES {
+            let mut line = Vec::new();
             if text.read_until(b'\n', &mut line)? == 0 {
                 break;
             }
-            // A preamble often has the time of the export.
-            if index < skipped {
-                continue;
-            }
-
             let has_line_break = line.pop_if(|byte| *byte == b'\n').is_some();
-            self.has_open_line = !has_line_break && self.first_record.is_some();
+            line.pop_if(|byte| *byte == b'\r');
+
             self.prefixes.push(self.whole);
-            self.push(line.strip_suffix(b"\r").unwrap_or(&line));
-            if index - skipped == usize::from(has_header) {
-                self.first_record = Some(self.whole);
+            self.push(&line);
+            if has_line_break || self.first_record.is_none() {
+                self.complete = self.whole;
+            }
+            if index >= usize::from(has_header) && !line.is_empty() {
+                self.first_record.get_or_insert(self.whole);
             }
         }
         Ok(())
@@ -158,6 +162,7 @@ impl FileHead {
         let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
         self.push(&bytes);
+        self.complete = self.whole;
         Ok(())
     }
 
@@ -166,21 +171,14 @@ impl FileHead {
     }
 
     /// What the [`StoredHead`] of a file that starts with this one has as its fingerprint or, if
-    /// this one is too short for that, as its first record.
-    pub(super) fn search_key(&self) -> Option<Fingerprint> {
-        if self.prefixes.len() < HEAD_LINES || self.has_open_line {
-            self.first_record
-        } else {
-            Some(self.whole)
-        }
-    }
+    /// this one may be too short for that, as its first record.
+    pub(super) fn search_keys(&self) -> impl Iterator<Item = Fingerprint> {
+        let has_all_lines = self.prefixes.len() == HEAD_LINES;
+        let may_be_short = !has_all_lines || self.complete != self.whole;
 
-    /// One of the [`Self::candidates`] of each file that starts with the bytes of this one.
-    fn complete_lines(&self) -> Fingerprint {
-        match self.prefixes.last() {
-            Some(prefix) if self.has_open_line => *prefix,
-            _ => self.whole,
-        }
+        let whole = has_all_lines.then_some(self.whole);
+        let first_record = self.first_record.filter(|_| may_be_short);
+        whole.into_iter().chain(first_record)
     }
 
     /// The heads of the files that this one may repeat.
@@ -217,44 +215,12 @@ pub(super) struct CandidateFile<'a> {
     pub(super) has_gap: bool,
 }
 
-/// The listed files that shorter ones may repeat.
-struct LongerFiles<'a> {
-    /// The heads that will be looked up.
-    wanted: HashSet<Fingerprint>,
-    /// By each wanted head that they start with, and by whether all of their rows are delivered by
-    /// the end of the run.
-    files: HashMap<(Fingerprint, bool), Vec<&'a DataFile>>,
-}
-
-impl<'a> LongerFiles<'a> {
-    fn new<'h>(shorter: impl Iterator<Item = &'h FileHead>) -> Self {
-        let wanted = shorter.flat_map(|head| [head.whole, head.complete_lines()]);
-        Self {
-            wanted: wanted.collect(),
-            files: HashMap::new(),
-        }
-    }
-
-    fn add(&mut self, candidate: &CandidateFile<'a>, is_delivered: bool) {
-        let heads = candidate.head.candidates();
-        for head in heads.filter(|head| self.wanted.contains(head)) {
-            let files = self.files.entry((head, is_delivered)).or_default();
-            if files.len() < MAX_ORIGINALS {
-                files.push(candidate.file);
-            }
-        }
-    }
-
-    fn get(&self, head: Fingerprint, is_delivered: bool) -> &[&'a DataFile] {
-        self.files
-            .get(&(head, is_delivered))
-            .map_or(&[], Vec::as_slice)
-    }
-
-    fn first_name(&self, head: Fingerprint) -> Option<&'a str> {
-        let mut files = self.get(head, true).iter().chain(self.get(head, false));
-        files.next().map(|file| &*file.name)
-    }
+/// A listed file that shorter ones may repeat.
+#[derive(Clone, Copy)]
+struct LongerFile<'a> {
+    file: &'a DataFile,
+    /// Whether all of its rows are delivered by the end of the run.
+    is_delivered: bool,
 }
 
 /// Finds the unread files that repeat `delivered` content or another of the `candidates`, and returns
@@ -288,7 +254,7 @@ pub(super) fn find_copies<'a>(
     let (mut suspects, mut others) = (Vec::new(), Vec::new());
     for candidate in candidates {
         let mut heads = candidate.head.candidates();
-        let may_be_copy = counts.get(&candidate.head.complete_lines()) > Some(&1)
+        let may_be_copy = counts.get(&candidate.head.complete) > Some(&1)
             || heads.any(|head| delivered_heads.contains_key(&head));
         if candidate.is_unread && may_be_copy {
             suspects.push((
@@ -304,32 +270,44 @@ pub(super) fn find_copies<'a>(
         (Reverse(length), it.file.modified_at())
     });
 
-    let mut longer_files = LongerFiles::new(suspects.iter().map(|(it, _)| &it.head));
+    // For the head of each suspect, a listed file that starts with it.
+    let heads = suspects.iter().map(|(it, _)| &it.head);
+    let wanted: HashSet<_> = heads.flat_map(|it| [it.whole, it.complete]).collect();
+    let add_longer = |files: &mut HashMap<_, _>, candidate: &CandidateFile<'a>, is_delivered| {
+        let file = candidate.file;
+        for head in candidate.head.candidates().filter(|it| wanted.contains(it)) {
+            let longer = LongerFile { file, is_delivered };
+            let known: &mut LongerFile<'a> = files.entry(head).or_insert(longer);
+            if !known.is_delivered {
+                *known = longer;
+            }
+        }
+    };
+    let mut longer_files = HashMap::new();
     for candidate in others {
-        longer_files.add(candidate, !candidate.has_gap);
+        add_longer(&mut longer_files, candidate, !candidate.has_gap);
     }
 
     let mut copies = HashMap::new();
     for (candidate, content) in suspects {
         let CandidateFile { file, head, .. } = candidate;
-        let keys = content.digests().map(|it| (head.whole, it.to_owned()));
+        let keys = content.digests().map(|it| (head.complete, it.to_owned()));
         let mut container = keys.clone().find_map(|key| contents.get(&key).copied());
 
         // The start of a binary file need not have any rows, so only its digest counts.
         let mut similar = None;
         if container.is_none() && is_text(spec) {
-            let find_container = |is_delivered| {
-                let files = longer_files.get(head.complete_lines(), is_delivered);
-                content.find_container(spec, files, decompress)
-            };
-            container = find_container(true)?.map(Some);
-
-            let earlier = head.candidates().find_map(|it| delivered_heads.get(&it));
-            let longer = longer_files.first_name(head.whole);
-            similar = earlier.copied().or(longer.map(Some));
-            if container.or(similar).is_none() {
-                similar = find_container(false)?.map(Some);
+            let longer = longer_files.get(&head.whole).copied();
+            if let Some(longer) = longer.filter(|longer| longer.is_delivered)
+                && content.is_prefix_of(spec, longer.file, decompress)?
+            {
+                container = Some(Some(&*longer.file.name));
             }
+
+            // A line that was cut off could also be a shorter value, so it proves no containment.
+            let longer = longer.or(longer_files.get(&head.complete).copied());
+            let earlier = head.candidates().find_map(|it| delivered_heads.get(&it));
+            similar = earlier.copied().or(longer.map(|it| Some(&*it.file.name)));
         }
 
         let original = container.or(similar).map(|name| Original {
@@ -337,7 +315,7 @@ pub(super) fn find_copies<'a>(
             contains_copy: container.is_some(),
         });
         let is_delivered = original.is_none_or(|original| original.contains_copy);
-        longer_files.add(candidate, is_delivered);
+        add_longer(&mut longer_files, candidate, is_delivered);
 
         if let Some(original) = original {
             copies.insert(&*file.name, original);
@@ -375,20 +353,14 @@ impl FileContent {
         std::iter::once(self.digest.as_str()).chain(self.compressed_digest.as_deref())
     }
 
-    /// The name of the first of the `files` that starts with this content.
-    fn find_container<'a>(
+    fn is_prefix_of(
         &self,
         spec: &SourceSpec<'_>,
-        files: &[&'a DataFile],
+        file: &DataFile,
         decompress: Decompress<'_>,
-    ) -> Result<Option<&'a str>, StorageError> {
-        for file in files {
-            let hasher = hash_prefix(spec, file, self.bytes, decompress)?;
-            if digest(hasher.finalize()) == self.digest {
-                return Ok(Some(&file.name));
-            }
-        }
-        Ok(None)
+    ) -> Result<bool, StorageError> {
+        let hasher = hash_prefix(spec, file, self.bytes, decompress)?;
+        Ok(digest(hasher.finalize()) == self.digest)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::SourceSpec;
 use super::copies::{
-    CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, MAX_ORIGINALS, Original,
-    ReplacedHead, StoredHead, find_copies,
+    CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, Original, ReplacedHead,
+    StoredHead, find_copies,
 };
 use super::file::DataFile;
 use crate::dataset::Fingerprint;
@@ -28,6 +28,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of each [`hidden_name`].
 const HIDDEN_PREFIX: &str = "blake3:";
+
+/// The number of unchanged files that a new one is compared with. Without a limit, a first line that
+/// all files share would make each run open all of them.
+const MAX_ORIGINALS: usize = 16;
 
 /// Files by [`ReadBefore::name`], each as the last run has read it.
 pub type ReadFiles = BTreeMap<String, FileStamp>;
@@ -955,7 +959,7 @@ impl ReadBefore {
 
             let head = StoredHead {
                 source: spec.name.to_owned(),
-                fingerprint: original.is_none().then_some(head.whole),
+                fingerprint: original.is_none().then_some(head.complete),
                 first_record: head.first_record,
                 digest,
                 has_gap: *has_gap || original.is_some_and(|it| !it.contains_copy),
@@ -973,7 +977,7 @@ impl ReadBefore {
         changed: &[CandidateFile<'_>],
     ) -> Vec<FileWithGap<'f>> {
         let unread = changed.iter().filter(|it| it.is_unread);
-        let keys: HashSet<_> = unread.filter_map(|it| it.head.search_key()).collect();
+        let keys: HashSet<_> = unread.flat_map(|it| it.head.search_keys()).collect();
         let matching_key = |head: &StoredHead| {
             let mut stored = head.fingerprint.into_iter().chain(head.first_record);
             stored.find(|key| keys.contains(key))

@@ -122,42 +122,62 @@ fn an_outdated_copy_has_the_same_verdict_as_in_a_full_refresh() {
 }
 
 #[test]
-fn a_copy_that_is_cut_off_within_a_line_is_recognized() {
+fn a_file_that_is_cut_off_within_a_line_overlaps_with_its_complete_version() {
     // The head has 32 lines, including the header.
-    for records in [1, 5, 30, 31, 50] {
-        for arrives_with_original in [false, true] {
-            let fixture = fixture("");
-            fixture.write("in/a.csv", csv(100..200));
-            if !arrives_with_original {
-                fixture.run(1);
+    for records in [1, 5, 30] {
+        let (cut, complete) = (csv(100..100 + records) + "1", csv(100..200));
+        for [first, second] in [[&cut, &complete], [&complete, &cut]] {
+            for has_run_between in [false, true] {
+                let fixture = fixture(", copies=skip, skip=1");
+                fixture.write("in/a.csv", format!("Monday\n{first}"));
+                if has_run_between {
+                    fixture.run(1);
+                }
+
+                fixture.write("in/b.csv", format!("Tuesday\n{second}"));
+                let message = ["E0854", "starts with the same records", "`in/a.csv`"];
+                fixture.run_all().fails().errors_contain(&message);
             }
-
-            fixture.write("in/b.csv", csv(100..100 + records) + "1");
-            let message = ["E0854", "`in/b.csv` repeats the content of `in/a.csv`"];
-            fixture.run_all().fails().errors_contain(&message);
-
-            fixture.replace(FEATURE, "since=last", "since=last, copies=skip");
-            fixture.run(1);
-            assert_eq!(stored(&fixture), Vec::from_iter(100..200), "{records}");
         }
     }
 }
 
 #[test]
-fn a_last_line_without_a_line_break_is_compared_with_each_possible_original() {
+fn a_last_value_that_is_the_start_of_another_one_is_not_skipped() {
     let fixture = fixture(", copies=skip");
-    fixture.write("in/a.csv", "id\n0\n12\n");
-    fixture.write("in/b.csv", "id\n0\n34\n");
+    fixture.write("in/a.csv", "id\n0\n12");
     fixture.run(1);
 
-    fixture.write("in/cut.csv", "id\n0\n3");
-    fixture.write("in/other.csv", "id\n0\n5");
-    let notices = fixture.run(1).notices;
-    assert_eq!(
-        notices,
-        ["`copies=skip` ignored `in/cut.csv`, a copy of `in/b.csv`"]
-    );
-    assert_eq!(stored(&fixture), [0, 0, 0, 5, 12, 34]);
+    fixture.write("in/b.csv", "id\n0\n1");
+    fixture.run_all().fails().errors_contain(&["E0854"]);
+}
+
+#[test]
+fn copies_without_a_final_line_break_are_skipped() {
+    for records in [1, 5, 31, 50, 100] {
+        let fixture = fixture(", copies=skip");
+        fixture.write("in/a.csv", csv(0..100).trim_end());
+        fixture.write("in/b.csv", csv(200..202).trim_end());
+        fixture.run(1);
+
+        std::fs::remove_file(fixture.path("in/b.csv")).unwrap();
+        fixture.write("in/c.csv", csv(0..records).trim_end());
+        fixture.write("in/d.csv", csv(200..202).trim_end());
+        fixture.run(1);
+        assert_eq!(stored(&fixture), Vec::from_iter((0..100).chain(200..202)));
+    }
+}
+
+#[test]
+fn single_records_without_a_line_break_do_not_match_by_their_header() {
+    for header in ["id\n", "id\n\n"] {
+        let fixture = fixture("");
+        for id in [12, 1] {
+            fixture.write(&format!("in/{id}.csv"), format!("{header}{id}"));
+            fixture.run(1);
+        }
+        assert_eq!(stored(&fixture), [1, 12]);
+    }
 }
 
 #[test]
