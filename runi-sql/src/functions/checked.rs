@@ -6,6 +6,7 @@
 
 use super::bounded::concatenation;
 use super::decimal_exponents::accept_exponents;
+use super::list_casts::parse_list_text;
 use super::local_time::cast_to_local;
 use super::nested_text::check_nested_text;
 use super::opaque::hide_from_optimizer;
@@ -71,6 +72,7 @@ pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transfor
             })
         }
         Expr::Cast(_) | Expr::TryCast(_) => cast_to_local(expr, schema)?
+            .transform_data(|expr| parse_list_text(expr, schema))?
             .transform_data(|expr| accept_exponents(expr, schema))?
             .transform_data(|expr| accept_temporal_texts(expr, schema))?
             .transform_data(|expr| make_temporal_text_total(expr, schema))?

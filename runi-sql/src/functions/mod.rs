@@ -10,6 +10,7 @@ pub(crate) mod floats;
 pub(crate) mod interval_length;
 pub(crate) mod json;
 pub(crate) mod library;
+pub(crate) mod list_casts;
 mod list_items;
 pub(crate) mod local_day;
 pub(crate) mod local_time;

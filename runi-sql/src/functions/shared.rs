@@ -62,12 +62,16 @@ pub(super) fn conversion(
     result: ArrowType,
     convert: fn(&ArrayRef) -> Result<ArrayRef>,
 ) -> ScalarUDF {
-    ScalarUDF::new_from_impl(ConversionFunction {
-        name,
-        result,
-        convert,
-        signature: Signature::any(1, Volatility::Immutable),
-    })
+    ConversionFunction::udf(name, result, convert, false)
+}
+
+/// A [`conversion`] that can return null for any value.
+pub(super) fn lenient_conversion(
+    name: &'static str,
+    result: ArrowType,
+    convert: fn(&ArrayRef) -> Result<ArrayRef>,
+) -> ScalarUDF {
+    ConversionFunction::udf(name, result, convert, true)
 }
 
 #[derive(Debug)]
@@ -75,7 +79,25 @@ struct ConversionFunction {
     name: &'static str,
     result: ArrowType,
     convert: fn(&ArrayRef) -> Result<ArrayRef>,
+    adds_nulls: bool,
     signature: Signature,
+}
+
+impl ConversionFunction {
+    fn udf(
+        name: &'static str,
+        result: ArrowType,
+        convert: fn(&ArrayRef) -> Result<ArrayRef>,
+        adds_nulls: bool,
+    ) -> ScalarUDF {
+        ScalarUDF::new_from_impl(Self {
+            name,
+            result,
+            convert,
+            adds_nulls,
+            signature: Signature::any(1, Volatility::Immutable),
+        })
+    }
 }
 
 impl PartialEq for ConversionFunction {
@@ -102,7 +124,7 @@ impl ScalarUDFImpl for ConversionFunction {
     }
 
     fn is_strict(&self) -> bool {
-        true
+        !self.adds_nulls
     }
 
     fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
@@ -110,6 +132,9 @@ impl ScalarUDFImpl for ConversionFunction {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        if self.adds_nulls {
+            return Ok(Arc::new(Field::new(self.name, self.result.clone(), true)));
+        }
         strict_field(self, &args)
     }
 

@@ -45,6 +45,11 @@ pub(crate) struct RuniDialect {
 }
 
 impl Dialect for RuniDialect {
+    /// Only SQL Server reserves `top`.
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser<'_>) -> bool {
+        *keyword == Keyword::TOP || GenericDialect {}.is_column_alias(keyword, parser)
+    }
+
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         let start = parser.index();
         if self.entered.take() == Some(start) {

@@ -4,6 +4,7 @@
 use super::calls::call_with;
 use super::corrections::written_name;
 use super::template::{Expander, Rewritten, string, string_of, take};
+use crate::functions::list_casts::split_list;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, Ident, OrderByKind, Query, SelectItem, SetExpr, Spanned,
     TableFactor, Value,
@@ -43,33 +44,9 @@ pub(super) fn expand_list_literal(expr: &mut Expr) -> Option<Expr> {
 
 /// The items of a literal such as `'{a,"b c",null}'` or `'[1, 2]'`. `None` if it is invalid or nested.
 pub(super) fn literal_items(literal: &Expr) -> Option<Vec<Expr>> {
-    let text = string_of(literal)?.trim();
-    let inside = |open, close| text.strip_prefix(open)?.strip_suffix(close);
-    let mut rest = inside('{', '}').or_else(|| inside('[', ']'))?.trim();
-
-    let mut items = Vec::new();
-    while !rest.is_empty() {
-        let (item, after) = match rest.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"')?,
-            None => rest.split_at(rest.find(',').unwrap_or(rest.len())),
-        };
-        let is_quoted = rest.starts_with('"');
-        if item.contains('\\') || !is_quoted && item.contains(['{', '}', '[', ']', '"', '\'']) {
-            return None;
-        }
-
-        items.push(match item.trim() {
-            _ if is_quoted => string(item),
-            "" => return None,
-            word if word.eq_ignore_ascii_case("null") => Expr::value(Value::Null),
-            word => string(word),
-        });
-        rest = match after.trim() {
-            "" => "",
-            more => Some(more.strip_prefix(',')?.trim()).filter(|it| !it.is_empty())?,
-        };
-    }
-    Some(items)
+    let items = split_list(string_of(literal)?)?.into_iter();
+    let to_expr = |item: Option<&str>| item.map_or_else(|| Expr::value(Value::Null), string);
+    Some(items.map(to_expr).collect())
 }
 
 /// Rewrites `array(select …)` as an aggregate. The sort keys become columns, because a subquery has no order.

@@ -67,7 +67,12 @@ pub(super) fn expand_macro(
     }
     let args: Vec<_> = values.iter().map(|(name, value)| (*name, value)).collect();
 
-    let body = expander.expr_with(definition.body, span, &args, |expander, part| match part {
+    // An `order by` breaks the ties of `mode`, which otherwise sorts by value.
+    let body = match name {
+        "mode" if !list.clauses.is_empty() => "list_mode(array_agg($value))",
+        _ => definition.body,
+    };
+    let body = expander.expr_with(body, span, &args, |expander, part| match part {
         Expr::Function(inner) if AGGREGATES.contains(&inner.name.to_string()) => {
             inherit_clauses(inner, call, list, expander)
         }

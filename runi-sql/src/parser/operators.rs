@@ -8,7 +8,7 @@ use super::row_comparisons::{balanced, expand_row_comparison};
 use super::template::{Expander, Rewritten, string, string_of, take};
 use crate::functions::patterns::with_word_boundaries;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator,
+    BinaryOperator, CastKind, DataType, Expr, Spanned, UnaryOperator, Value,
 };
 
 /// The expression that replaces `expr`, if any.
@@ -48,6 +48,20 @@ pub(super) fn expand_operator(
             expander
                 .expr(template, text.span(), &[("text", text)])
                 .map(Some)
+        }
+        Expr::Cast {
+            expr: literal,
+            data_type:
+                ty
+                @ (DataType::Bytea | DataType::Blob(_) | DataType::Binary(_) | DataType::Varbinary(_)),
+            ..
+        } if let Some(text) = string_of(literal).filter(|text| text.contains('\\')) => {
+            let Some(digits) = escaped_hex(text, *ty == DataType::Bytea) else {
+                let message = "the escapes of this binary literal are not supported";
+                return expander.reject(literal.span(), message, "write its bytes as `X'80FF'`");
+            };
+            **literal = Expr::value(Value::HexStringLiteral(digits));
+            Ok(Some(take(expr)))
         }
         Expr::UnaryOp {
             op: UnaryOperator::BitwiseNot,
@@ -260,4 +274,17 @@ fn to_regex(pattern: &str) -> String {
         }
     }
     format!("(?s)^(?:{regex})$")
+}
+
+/// The digits of DuckDB's `\x80\xFF` or, for a `bytea`, of PostgreSQL's `\x80FF`. `None` for any other
+/// text.
+fn escaped_hex(text: &str, is_bytea: bool) -> Option<String> {
+    let groups: Vec<&str> = text.strip_prefix("\\x")?.split("\\x").collect();
+    let is_complete = match groups.as_slice() {
+        [only] if is_bytea => only.len() % 2 == 0,
+        bytes => bytes.iter().all(|byte| byte.len() == 2),
+    };
+
+    let digits = groups.concat();
+    (is_complete && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
 }

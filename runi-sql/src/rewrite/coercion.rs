@@ -24,6 +24,7 @@ use super::workarounds::{apply_value_workarounds, split_windows, with_equal_zero
 use crate::functions::durations::to_interval;
 use crate::functions::interval_length::length;
 use crate::functions::json;
+use crate::functions::list_casts::reject_wrapping_cast;
 use crate::functions::local_day::{START_OF_DAY, start_of_day};
 use crate::functions::local_time::at_time_zone;
 use crate::messages::rejected;
@@ -228,6 +229,14 @@ fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
             {
                 let message = format!("the lambda of `{}` must be a condition", function.name());
                 return rejected(message, "write a comparison, such as `lambda x: x > 0`");
+            }
+            Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })
+                if field.data_type().is_nested()
+                    && let Ok(from) = expr.get_type(schema)
+                    && !runi_io::json::is_json(&from) =>
+            {
+                reject_wrapping_cast(&from, field.data_type())?;
+                return Ok(TreeNodeRecursion::Continue);
             }
             // DataFusion would ignore the format.
             Expr::ScalarFunction(function)

@@ -155,11 +155,15 @@ fn as_interval(value: Expr, ty: &ArrowType) -> Expr {
     }
 }
 
-/// A date plus an interval is a timestamp. A string literal that is added to a timestamp is an
+/// A date plus an interval or a time is a timestamp. A string literal that is added to a timestamp is an
 /// interval, and one that is subtracted from a time, or the reverse, has the type of that time.
 fn shift_operands(expr: &mut RawBinaryExpr, left: &ArrowType, right: &ArrowType) {
     let convert = |operand: &mut Expr, ty| *operand = cast(std::mem::take(operand), ty);
     let timestamp = ArrowType::Timestamp(TimeUnit::Microsecond, None);
+    let since_midnight = |time: &mut Expr| {
+        convert(time, ArrowType::Int64);
+        convert(time, ArrowType::Duration(TimeUnit::Microsecond));
+    };
 
     let is_time = |ty: &ArrowType| matches!(ty, ArrowType::Date32 | ArrowType::Timestamp(..));
     let is_minus = expr.op == BinaryOperator::Minus;
@@ -175,6 +179,15 @@ fn shift_operands(expr: &mut RawBinaryExpr, left: &ArrowType, right: &ArrowType)
         }
         (ArrowType::Date32, right) if is_interval(right) => convert(&mut expr.left, timestamp),
         (left, ArrowType::Date32) if is_interval(left) => convert(&mut expr.right, timestamp),
+        // DataFusion would add nanoseconds, which end in the year 2262.
+        (ArrowType::Date32, ArrowType::Time64(TimeUnit::Microsecond)) if !is_minus => {
+            convert(&mut expr.left, timestamp);
+            since_midnight(&mut expr.right);
+        }
+        (ArrowType::Time64(TimeUnit::Microsecond), ArrowType::Date32) if !is_minus => {
+            since_midnight(&mut expr.left);
+            convert(&mut expr.right, timestamp);
+        }
         (ArrowType::Timestamp(..), right)
             if right.is_string()
                 && expr.op == BinaryOperator::Plus

@@ -288,18 +288,27 @@ impl ExpressionRewriter<'_, '_> {
             } => {
                 self.as_text(left)?;
                 self.as_text(right)?;
+
+                // Like PostgreSQL, Runi ignores a null list.
+                let mut is_list = |side: &Expr| matches!(self.type_of(side), DataType::List(_));
+                if (is_list(left) || is_list(right)) && self.dialect != DbtDialect::Postgres {
+                    let (left, right) = (operand(left), operand(right));
+                    return Ok(Some(format!(
+                        "case when {left} is not null and {right} is not null \
+                         then {left} || {right} end"
+                    )));
+                }
             }
             Expr::BinaryOp { left, op, right } => return Ok(self.operator(left, op, right)),
             Expr::Cast {
                 kind,
                 expr,
                 data_type,
+                array,
                 format: None,
-                ..
             } => {
-                return self
-                    .cast(kind.clone(), expr, &data_type.to_string())
-                    .map(Some);
+                let name = format!("{data_type}{}", if *array { "[]" } else { "" });
+                return self.cast(kind.clone(), expr, &name).map(Some);
             }
             // In Runi, such a literal would keep its zone.
             Expr::TypedString(typed)
