@@ -861,11 +861,13 @@ impl SinkDataset {
             }
         }
 
-        let findings = if is_known && !is_quarantine {
+        let mut findings = if is_known && !is_quarantine {
             Findings::new(pipeline, sink, &spec, &stored, &reconciled)
         } else {
             Findings::default()
         };
+        // A replay replaces a source, so its code always differs from that of the stored rows.
+        findings.has_older_code &= options.replayed.is_empty();
 
         // The changes of a CDC stream are already in order.
         let needs_tombstones =

@@ -58,6 +58,11 @@ impl ScenarioState<'_> {
         let connectors = &self.options.connectors;
         let mut dropped = Vec::new();
         for output in &self.outputs {
+            // A quarantine has its own columns, not those of its sink.
+            if output.sink.route == RowRoute::Invalid {
+                continue;
+            }
+
             let location = connectors.written(&output.sink.location);
             let target = StateTarget {
                 root: &self.options.root,

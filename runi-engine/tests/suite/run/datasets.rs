@@ -704,6 +704,23 @@ fn a_full_refresh_reopens_the_records_of_earlier_replays() {
 }
 
 #[test]
+fn a_replay_does_not_count_as_a_change_of_the_code() {
+    let contract = format!("{KEYED_ITEM}  w int64\n");
+    let fixture = fixture(&contract, &[NEW_FILES, &table("dst", "mode=merge")]);
+    fixture.write("in/a.csv", "id,w\n1,1\n2,x\n");
+    load(&fixture).succeeds();
+
+    let Load { pipeline, options } = load(&fixture);
+    let replay = QuarantineReplay::open(&pipeline, &options).unwrap();
+    let cells = ["id", "w"].map(|name| (name.to_owned(), Some("2".to_owned())));
+    let corrected = [(replay.pending[0].id.clone(), cells.to_vec())];
+    let runs = replay.run(&corrected.into()).unwrap().runs;
+
+    assert_eq!(runs[0].record.notices, [""; 0]);
+    assert_eq!(rows(&fixture, "dst"), [1, 2]);
+}
+
+#[test]
 fn a_new_field_is_filled_by_reading_a_cursor_source_again() {
     let fixture = fixture(KEYED_ITEM, &[NEW_ROWS, &table("dst", "mode=merge")]);
     arrive(&fixture, "a", &[1, 1000]);
