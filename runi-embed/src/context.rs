@@ -8,6 +8,7 @@ use runi_io::connector::{Connectors, OutputRedirect};
 use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{Environment, SecretSource, Workspace};
 use runi_model::ir::Pipeline;
+use runi_model::location_pattern::LocationPattern;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -117,11 +118,26 @@ impl HostContext {
 }
 
 /// The environment's own output location, if it sets `outputs`.
+///
+/// Its sources fall back only to what its bases have written. The declared locations of the
+/// workspace's sinks are therefore hidden, unless a base writes there.
 #[must_use]
 pub fn output_redirect(workspace: &Workspace) -> Option<OutputRedirect> {
     let environment = workspace.environment();
-    environment.outputs.clone().map(|path| OutputRedirect {
-        path,
-        environment: environment.name.clone(),
-    })
+    let mut redirect = OutputRedirect::new(&environment.name, environment.outputs.as_ref()?);
+
+    let environments = &workspace.manifest().environments;
+    let base_of = |environment: &Environment| environments.get(environment.base.as_ref()?);
+    let bases = std::iter::successors(base_of(environment), |base| base_of(base));
+    // An invalid manifest can have a cycle.
+    for base in bases.take(environments.len()) {
+        match &base.outputs {
+            Some(path) => redirect.bases.push(OutputRedirect::new(&base.name, path)),
+            None => return Some(redirect),
+        }
+    }
+
+    let written = workspace.scenarios().flat_map(|(_, facts)| facts.outputs());
+    redirect.hidden = written.map(LocationPattern::new).collect();
+    Some(redirect)
 }

@@ -7,7 +7,9 @@
 use crate::error::EngineError;
 use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
-use runi_io::connector::{Connector, STATE_DIRECTORY, StateStore, StateTarget, StoredState};
+use runi_io::connector::{
+    Connector, OutputRedirect, STATE_DIRECTORY, StateStore, StateTarget, StoredState,
+};
 use runi_io::dataset::{
     DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
     RowIntegrity, StoredColumn, ValidationRecord, WriterState,
@@ -640,10 +642,15 @@ impl RowSearch<'_> {
         for path in own.iter().chain(datasets) {
             let declared = self.dataset(path);
 
-            // A source prefers the environment's own output, if it exists.
+            // This is the order of `Connectors::read_locations`.
+            let outputs = self.options.connectors.outputs();
+            let layers = outputs.into_iter().flat_map(OutputRedirect::layers);
             let mut rows = None;
-            if let Some(redirected) = declared.redirected() {
+            for redirected in layers.filter_map(|layer| declared.redirected(layer)) {
                 rows = found.read(&redirected, Lookup::ExistingRows)?;
+                if rows.is_some() {
+                    break;
+                }
             }
             if rows.is_none() {
                 rows = found.read(&declared, lookup)?;
@@ -839,15 +846,14 @@ struct DatasetRead<'a> {
 }
 
 impl DatasetRead<'_> {
-    /// The environment's own copy of the dataset, if it redirects outputs.
-    fn redirected(&self) -> Option<Self> {
-        let connectors = &self.search.options.connectors;
-        let location = connectors.written(&self.location);
+    /// An environment's own copy of the dataset.
+    fn redirected(&self, outputs: &OutputRedirect) -> Option<Self> {
+        let location = outputs.of(&self.location);
 
         (location != self.location).then(|| Self {
             search: self.search,
             location,
-            source: connectors.written(&self.source),
+            source: outputs.of(&self.source),
             writers: self.writers.clone(),
         })
     }

@@ -2,6 +2,7 @@
 
 use crate::glob::matcher;
 use crate::ir::{canonical_address, storage_account};
+use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -22,7 +23,7 @@ pub const DATASET_STATE: &str = "_runi";
 /// assert!(!daily.overlaps(&LocationPattern::new("out/*.json")));
 /// assert!(LocationPattern::new("out").contains(&daily));
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LocationPattern {
     /// `/`, a scheme such as `s3://`, or empty for a relative path.
     root: String,

@@ -61,6 +61,35 @@ fn outputs_have_their_own_location_and_the_rest_comes_from_production() {
 }
 
 #[test]
+fn an_environment_reads_only_its_own_outputs_and_those_of_its_bases() {
+    let space = space();
+    space.replace("Runi.toml", "[env.prod]", "[env.prod]\noutputs = \"prod\"");
+
+    // The default environment writes test data to the declared locations.
+    space.write("in/sales.csv", "id,amount\n1,5000\n");
+    space.runi(&["run"]).exits(0);
+    space.write("in/sales.csv", "id,amount\n1,10\n");
+
+    for environment in ["prod", "alice"] {
+        for command in [["run", "report"], ["show", "Sum"]] {
+            let failed = space.runi(&[&command[..], &["--env", environment]].concat());
+            let message = &failed.exits(4).stderr;
+            assert!(message.contains("prod/out/clean"), "{message}");
+        }
+    }
+
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_eq!(space.text("dev/alice/out/report.csv"), "total\n10\n");
+
+    // A new version of the base's output makes the report stale.
+    space.write("in/sales.csv", "id,amount\n1,11\n");
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_eq!(space.text("dev/alice/out/report.csv"), "total\n11\n");
+}
+
+#[test]
 fn only_changed_scenarios_and_those_that_read_from_them_run() {
     let space = space().committed();
     let nothing = space.runi(&["run", "--changed=HEAD", "--env", "alice"]);

@@ -171,17 +171,17 @@ pub(crate) fn find_dataset_in(
         }
     };
 
-    // A source prefers the environment's own output, if it exists.
-    let redirected = connectors.written(location);
-    if redirected != *location
-        && let Some(stored) = load(&redirected)?
-    {
+    let locations = connectors.read_locations(location);
+    for location in &locations.preferred {
+        let Some(stored) = load(location)? else {
+            continue;
+        };
         let is_loaded = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
         if is_loaded || stored.has_rows {
             return Ok(Some(stored));
         }
     }
-    load(location)
+    load(&locations.last)
 }
 
 /// Like a run, takes a source for no dataset if its reader is denied a state that it does not need.
@@ -209,12 +209,10 @@ pub(super) fn count_rows(location: &DataLocation, options: &RunOptions) -> Optio
         store.count_rows(&target).ok()
     };
 
-    // A source prefers the environment's own output, if it exists.
-    let redirected = options.connectors.written(location);
-    match count(&redirected)? {
-        0 if redirected != *location => count(location),
-        rows => Some(rows),
-    }
+    let locations = options.connectors.read_locations(location);
+    let mut counts = locations.preferred.iter().map(count);
+    let found = counts.find(|rows| *rows != Some(0));
+    found.unwrap_or_else(|| count(&locations.last))
 }
 
 /// Without a state, the caller falls back to the version that the storage reports.
@@ -231,12 +229,10 @@ fn table_version(location: &DataLocation, options: &RunOptions) -> Version {
         source.map_or(Ok(None), |source| source.version(&spec))
     };
 
-    let redirected = options.connectors.written(location);
-    let found = match version(&redirected) {
-        Ok(None) if redirected != *location => version(location),
-        found => found,
-    };
-    match found {
+    let locations = options.connectors.read_locations(location);
+    let mut versions = locations.preferred.iter().map(version);
+    let found = versions.find(|found| !matches!(found, Ok(None)));
+    match found.unwrap_or_else(|| version(&locations.last)) {
         Ok(Some(version)) => Version::Known(Fingerprint::of([version])),
         Ok(None) => Version::Missing,
         Err(_) => Version::Unreadable,

@@ -1,7 +1,9 @@
 //! Redirects all outputs of an environment, so that development can run alongside production.
 
 use runi_model::ir::{DataLocation, StorageFormat, path_in_location};
+use runi_model::location_pattern::LocationPattern;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// A location for the outputs of an environment.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -10,9 +12,46 @@ pub struct OutputRedirect {
     pub path: String,
     /// The name of the environment, which prefixes database schemas and topic names.
     pub environment: String,
+    /// The redirects of the environments that this one is based on, nearest first.
+    pub bases: Vec<Self>,
+    /// The declared locations that sources must not fall back to, because an unrelated environment
+    /// writes them.
+    pub hidden: Arc<[LocationPattern]>,
+}
+
+/// The locations at which a source looks for its data.
+#[derive(Debug)]
+pub struct ReadLocations {
+    /// The first one of these that has data is read.
+    pub preferred: Vec<DataLocation>,
+    /// Is read if none of the others has data.
+    pub last: DataLocation,
 }
 
 impl OutputRedirect {
+    /// A redirect without bases, whose sources fall back to all declared locations.
+    #[must_use]
+    pub fn new(environment: &str, path: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            environment: environment.to_owned(),
+            bases: Vec::new(),
+            hidden: Arc::default(),
+        }
+    }
+
+    /// This redirect, followed by those of its bases.
+    pub fn layers(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.bases)
+    }
+
+    /// Whether a declared location is one of the [`Self::hidden`] ones.
+    #[must_use]
+    pub fn hides(&self, location: &DataLocation) -> bool {
+        let read = LocationPattern::new(&location.path);
+        self.hidden.iter().any(|written| written.overlaps(&read))
+    }
+
     /// The redirected location of an output.
     #[must_use]
     pub fn of(&self, location: &DataLocation) -> DataLocation {

@@ -2,7 +2,7 @@
 
 use super::Connector;
 use super::interruptible::InterruptibleStore;
-use super::redirect::OutputRedirect;
+use super::redirect::{OutputRedirect, ReadLocations};
 use crate::error::StorageError;
 use crate::secret::file_key::FileKeys;
 use crate::secret::{FileKey, SecretOrigin};
@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicBool;
 #[derive(Debug, Clone, Default)]
 pub struct Connectors {
     registered: Vec<Connector>,
-    /// Redirects sinks. Sources prefer the redirected location if it exists.
+    /// Redirects sinks, and the sources of [`Self::read_locations`].
     outputs: Option<OutputRedirect>,
     /// Whether only sources use `outputs`.
     writes_in_place: bool,
@@ -39,8 +39,9 @@ impl Connectors {
     pub fn for_run<'a>(&self, sources: impl IntoIterator<Item = &'a DataLocation>) -> Self {
         let mut locations = Vec::new();
         for source in sources {
-            locations.push(source.clone());
-            locations.extend(self.outputs.as_ref().map(|outputs| outputs.of(source)));
+            let ReadLocations { preferred, last } = self.read_locations(source);
+            locations.push(last);
+            locations.extend(preferred);
         }
 
         let mut scoped = self.clone();
@@ -193,20 +194,22 @@ impl Connectors {
     /// # Errors
     /// When they cannot be listed.
     pub fn files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
-        if let Some(outputs) = &self.outputs {
-            let location = &outputs.of(spec.location);
-            let files = self
-                .get(location)?
-                .existing_files(&SourceSpec { location, ..*spec })?;
+        let files_at = |location: &DataLocation| {
+            let connector = self.get(location)?;
+            connector.existing_files(&SourceSpec { location, ..*spec })
+        };
+
+        let locations = self.read_locations(spec.location);
+        for location in &locations.preferred {
+            let files = files_at(location)?;
             if !files.is_empty() {
                 return Ok(files);
             }
         }
-
-        self.get(spec.location)?.existing_files(spec)
+        files_at(&locations.last)
     }
 
-    /// Opens a source, preferring its redirected location if that exists.
+    /// Opens a source at the first of its [`Self::read_locations`] that exists.
     ///
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::read`].
@@ -221,21 +224,10 @@ impl Connectors {
             ..*spec
         };
 
-        if let Some(outputs) = &self.outputs {
-            let location = outputs.of(spec.location);
-            match self.get(&location)?.read(
-                &SourceSpec {
-                    location: &location,
-                    ..*spec
-                },
-                options,
-            ) {
-                Err(StorageError::NoInput { .. }) => {}
-                read => return read,
-            }
-        }
-
-        self.get(spec.location)?.read(spec, options)
+        self.with_first_input(spec.location, |location| {
+            let connector = self.get(location)?;
+            connector.read(&SourceSpec { location, ..*spec }, options)
+        })
     }
 
     /// The status of the table that [`Connectors::read`] would open.
@@ -247,20 +239,43 @@ impl Connectors {
         spec: &SourceSpec<'_>,
         cursor: Option<CursorColumn<'_>>,
     ) -> Result<SourceStatus, StorageError> {
-        let status_of = |location: &DataLocation| -> Result<SourceStatus, StorageError> {
+        self.with_first_input(spec.location, |location| {
             let source = self.get(location)?.source();
             let source = source.ok_or_else(|| StorageError::no_connector(location))?;
             source.status(&SourceSpec { location, ..*spec }, cursor)
-        };
+        })
+    }
 
-        if let Some(outputs) = &self.outputs {
-            match status_of(&outputs.of(spec.location)) {
+    /// Where a source looks for its data: in the outputs of the environment, in those of its bases,
+    /// and then at its `declared` location.
+    pub fn read_locations(&self, declared: &DataLocation) -> ReadLocations {
+        let layers = self.outputs.iter().flat_map(OutputRedirect::layers);
+        let mut preferred: Vec<_> = layers.map(|layer| layer.of(declared)).collect();
+        preferred.retain(|location| location != declared);
+        preferred.dedup();
+
+        let is_hidden = self.outputs.as_ref().is_some_and(|it| it.hides(declared));
+        let last = preferred.pop_if(|_| is_hidden);
+        ReadLocations {
+            preferred,
+            last: last.unwrap_or_else(|| declared.clone()),
+        }
+    }
+
+    /// Calls `action` with each of the [`Self::read_locations`], until one has input.
+    fn with_first_input<T>(
+        &self,
+        declared: &DataLocation,
+        action: impl Fn(&DataLocation) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let locations = self.read_locations(declared);
+        for location in &locations.preferred {
+            match action(location) {
                 Err(StorageError::NoInput { .. }) => {}
-                status => return status,
+                result => return result,
             }
         }
-
-        status_of(spec.location)
+        action(&locations.last)
     }
 
     /// Begins a write to the effective location of a sink.

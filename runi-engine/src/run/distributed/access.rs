@@ -45,11 +45,10 @@ impl ExecutorAccess {
             }
             let location = &source.location;
             access.keys.extend(location.encryption_key().cloned());
-            access.add_store(&location.path);
 
-            // A source is first looked up among the outputs of the environment.
-            if let Some(outputs) = connectors.outputs() {
-                access.add_store(&outputs.of(location).path);
+            let found = connectors.read_locations(location);
+            for location in found.preferred.iter().chain([&found.last]) {
+                access.add_store(&location.path);
             }
         }
 

@@ -205,10 +205,7 @@ fn datasets_are_hashed_only_for_a_signature_or_a_promotion() {
         };
         assert_eq!(run_both(&signed), [true, true], "{between}");
 
-        let connectors = file_connectors().with_outputs(OutputRedirect {
-            path: "preview".to_owned(),
-            environment: "dev".to_owned(),
-        });
+        let connectors = file_connectors().with_outputs(OutputRedirect::new("dev", "preview"));
         let redirected = RunOptions::new(fixture.root(), "test", connectors);
         assert_eq!(run_both(&redirected), [false, true], "{between}");
     }

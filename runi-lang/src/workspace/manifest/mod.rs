@@ -164,8 +164,8 @@ pub struct Environment {
     pub name: String,
     /// The environment whose settings it inherits.
     pub base: Option<String>,
-    /// A directory or URL to which all outputs are redirected. Sources prefer the data that exists
-    /// there.
+    /// A directory or URL to which all outputs are redirected. Sources read the data that exists
+    /// there, and otherwise that of [`Self::base`].
     pub outputs: Option<String>,
     /// An object store URL for the intermediate data of runs with executors. The default is a
     /// directory in the workspace.
