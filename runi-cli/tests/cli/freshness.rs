@@ -128,6 +128,18 @@ fn a_full_refresh_counts_the_rows_before_it_deletes_them() {
 }
 
 #[test]
+fn a_full_refresh_does_not_warn_about_the_columns_of_a_quarantine() {
+    let file = "type=json, path=\"out/bad.jsonl\"";
+    let table = "type=delta, path=\"out/bad\", mode=append";
+    let space = Space::rows_with("id,name\n1,a\nx,c\n", &[(file, table)]);
+    space.runi(&["run"]).exits(0);
+
+    let preview = space.runi(&["run", "--full-refresh"]);
+    let stderr = &preview.exits(0).stderr;
+    assert!(!stderr.contains("drop the columns"), "{stderr}");
+}
+
+#[test]
 fn datasets_are_listed_with_their_status() {
     let space = space();
     space.runi(&["run", "copy-rows"]).exits(0);

@@ -285,20 +285,7 @@ impl ExpressionRewriter<'_, '_> {
                 left,
                 op: BinaryOperator::StringConcat,
                 right,
-            } => {
-                self.as_text(left)?;
-                self.as_text(right)?;
-
-                // Like PostgreSQL, Runi ignores a null list.
-                let mut is_list = |side: &Expr| matches!(self.type_of(side), DataType::List(_));
-                if (is_list(left) || is_list(right)) && self.dialect != DbtDialect::Postgres {
-                    let (left, right) = (operand(left), operand(right));
-                    return Ok(Some(format!(
-                        "case when {left} is not null and {right} is not null \
-                         then {left} || {right} end"
-                    )));
-                }
-            }
+            } => return self.concatenation(left, right),
             Expr::BinaryOp { left, op, right } => return Ok(self.operator(left, op, right)),
             Expr::Cast {
                 kind,
@@ -392,31 +379,50 @@ impl ExpressionRewriter<'_, '_> {
         super::dates::interval(&amount, &unit).map(Some)
     }
 
-    /// Adds an explicit cast to an operand of a string concatenation, if Runi would format the
-    /// value differently.
-    pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), TranslationNote> {
-        if text_of(expr).is_none()
-            && !matches!(
-                expr,
-                Expr::BinaryOp {
-                    op: BinaryOperator::StringConcat,
-                    ..
-                }
-            )
-        {
-            match self.type_of(expr) {
-                DataType::Timestamp { .. } => {
-                    *expr = raw(self.cast(CastKind::Cast, expr, "string")?)
-                }
-                // Only for the remark. The number stays, because the parser reads `a || b * c` as
-                // `(a || b) * c`.
-                DataType::Float32 | DataType::Float64 => {
-                    drop(self.cast(CastKind::Cast, expr, "string")?)
-                }
-                _ => {}
-            }
+    fn concatenation(
+        &mut self,
+        left: &mut Expr,
+        right: &mut Expr,
+    ) -> Result<Option<String>, TranslationNote> {
+        let types = [self.as_text(left)?, self.as_text(right)?];
+
+        // Only PostgreSQL ignores a null list, as Runi does.
+        let has_list = types.iter().any(|ty| matches!(ty, DataType::List(_)));
+        if !has_list || self.dialect == DbtDialect::Postgres {
+            return Ok(None);
         }
-        Ok(())
+
+        let (left, right) = (operand(left), operand(right));
+        Ok(Some(format!(
+            "case when {left} is not null and {right} is not null then {left} || {right} end"
+        )))
+    }
+
+    /// Adds an explicit cast to an operand of a string concatenation, if Runi would format the
+    /// value differently. Returns the operand's type before that cast.
+    pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<DataType, TranslationNote> {
+        let is_concatenation = matches!(
+            expr,
+            Expr::BinaryOp {
+                op: BinaryOperator::StringConcat,
+                ..
+            }
+        );
+        if is_concatenation || text_of(expr).is_some() {
+            return Ok(DataType::String);
+        }
+
+        let ty = self.type_of(expr);
+        match ty {
+            DataType::Timestamp { .. } => *expr = raw(self.cast(CastKind::Cast, expr, "string")?),
+            // Only for the remark. The number stays, because the parser reads `a || b * c` as
+            // `(a || b) * c`.
+            DataType::Float32 | DataType::Float64 => {
+                self.cast(CastKind::Cast, expr, "string")?;
+            }
+            _ => {}
+        }
+        Ok(ty)
     }
 
     fn operator(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> Option<String> {
