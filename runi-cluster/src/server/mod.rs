@@ -196,7 +196,7 @@ impl ClusterServer {
         if bootstraps {
             write_initial_state(&cluster, &node, &key, &address, is_new).await?;
         }
-        barn.announce(&cluster.identity, &address, &node.addresses)
+        barn.announce(&address, &node.addresses, node.has_started)
             .await?;
         if !node.has_started {
             // The node is part of the cluster only now. If it is killed earlier, it starts over.

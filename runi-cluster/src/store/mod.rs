@@ -16,6 +16,7 @@ mod disk_status;
 mod history;
 mod lease;
 mod log;
+mod membership;
 mod peers;
 mod service;
 mod snapshot;
@@ -34,10 +35,9 @@ pub(crate) use transaction::{Transaction, TransactionOutcome};
 use disk::DiskReserve;
 use format::NewerFormat;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{BasicNode, ChangeMembers, Config, Instant, ReadPolicy, SnapshotPolicy};
+use openraft::{BasicNode, Config, Instant, ReadPolicy, SnapshotPolicy};
 use redb::ReadableDatabase;
 use runi_api::leader_unavailable;
-use runi_http::RetryPolicy;
 use runi_model::diagnostics::cluster as codes;
 use state::{RawEntry, StateMachine, StateReader};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tls::NodeIdentity;
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::Status;
 
 openraft::declare_raft_types!(
     pub(crate) RaftTypes:
@@ -382,74 +382,6 @@ impl Barn {
         self.state.history.revisions()
     }
 
-    /// Joins the Raft group as a voter, or updates this server's address.
-    ///
-    /// `known` holds server addresses to contact. The leader sends the whole state first, so this
-    /// can be slow.
-    ///
-    /// # Errors
-    /// When this server was removed.
-    pub(crate) async fn announce(
-        &self,
-        identity: &NodeIdentity,
-        address: &str,
-        known: &[String],
-    ) -> Result<(), BarnError> {
-        let mut backoff = RetryPolicy::exponential(Duration::from_millis(100))
-            .max_delay(Duration::from_secs(5))
-            .backoff();
-        let mut wait = backoff.next_delay();
-        let mut earlier = self
-            .servers()
-            .addresses
-            .remove(&self.id)
-            .filter(|earlier| earlier != address);
-
-        loop {
-            if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
-                tracing::warn!(
-                    target: "runi::waiting",
-                    "changing the address needs a quorum; start the other servers, or restart \
-                     this one at `{earlier}`"
-                );
-            }
-            if self
-                .servers()
-                .addresses
-                .get(&self.id)
-                .is_some_and(|known| known == address)
-                && self.voters().contains(&self.id)
-            {
-                return Ok(());
-            }
-
-            if self.is_leader()
-                && let Err(error) = admit(&self.raft, self.id, address).await
-            {
-                tracing::debug!(%error, "the new address is not stored yet");
-            }
-
-            let others: BTreeSet<String> = self
-                .servers()
-                .addresses
-                .into_values()
-                .chain(known.iter().cloned())
-                .collect();
-            for other in others.iter().filter(|other| *other != address) {
-                match peers::request_admission(identity, other, self.id, address).await {
-                    Ok(()) => break,
-                    Err(error) if error.code() == Code::PermissionDenied => {
-                        return Err(BarnError::NotAdmitted(error));
-                    }
-                    Err(error) => tracing::debug!(%error, other, "this server is not admitted yet"),
-                }
-            }
-
-            tokio::time::sleep(wait).await;
-            wait = backoff.next_delay();
-        }
-    }
-
     fn voters(&self) -> BTreeSet<u64> {
         self.raft
             .metrics()
@@ -458,21 +390,6 @@ impl Barn {
             .membership()
             .voter_ids()
             .collect()
-    }
-
-    /// Removes a server from the Raft group. Its id must never be reused.
-    ///
-    /// # Errors
-    ///
-    /// When this server is not the leader.
-    pub(crate) async fn remove(&self, id: u64) -> Result<(), BarnError> {
-        self.check_disk_space()?;
-        let change = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-        self.raft
-            .change_membership(change, false)
-            .await
-            .map(drop)
-            .map_err(BarnError::unavailable)
     }
 
     #[must_use]
@@ -537,39 +454,6 @@ impl Barn {
             tracing::warn!(%error, "the server did not stop cleanly");
         }
     }
-}
-
-/// Adds a voter or updates its address. Only the leader can do this.
-async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), BarnError> {
-    let node = BasicNode::new(address);
-    let (known, is_voter) = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let servers = metrics.membership_config.membership();
-        (
-            servers.get_node(&id).map(|node| node.addr.clone()),
-            servers.voter_ids().any(|voter| voter == id),
-        )
-    };
-
-    if known.as_deref().is_some_and(|known| known != address) {
-        let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
-        raft.change_membership(change, true)
-            .await
-            .map_err(BarnError::unavailable)?;
-    } else if known.is_none() {
-        raft.add_learner(id, node, true)
-            .await
-            .map_err(BarnError::unavailable)?;
-    }
-
-    if !is_voter {
-        let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        raft.change_membership(change, true)
-            .await
-            .map_err(BarnError::unavailable)?;
-    }
-    Ok(())
 }
 
 /// Maps store errors to gRPC status codes.

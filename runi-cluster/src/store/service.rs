@@ -84,7 +84,7 @@ impl RaftService {
             ADMIT => {
                 let (id, address): (u64, String) = decode(&message)?;
                 encode(
-                    &super::admit(raft, id, &address)
+                    &super::membership::admit(raft, id, &address)
                         .await
                         .map_err(unavailable)?,
                 )
