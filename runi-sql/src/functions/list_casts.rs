@@ -51,36 +51,57 @@ pub(crate) fn parse_list_text(expr: Expr, schema: &DFSchema) -> Result<Transform
     expr.map_children(|text| Ok(Transformed::yes(function.call(vec![text]))))
 }
 
-/// The items of a list such as `{a,"b c",null}` or `[1, 2]`. `None` if it is invalid or nested.
+/// The items of a list in [PostgreSQL's] form, such as `{a,"b c",null}`, or in [DuckDB's], such as
+/// `[a, 'b c', null]`. `None` if it is invalid or nested.
 ///
-/// <https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO>
-pub(crate) fn split_list(text: &str) -> Option<Vec<Option<&str>>> {
+/// [PostgreSQL's]: https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
+/// [DuckDB's]: https://duckdb.org/docs/stable/sql/data_types/typecasting
+pub(crate) fn split_list(text: &str) -> Option<Vec<Option<String>>> {
     let inside = |open, close| text.trim().strip_prefix(open)?.strip_suffix(close);
-    let mut rest = inside('{', '}').or_else(|| inside('[', ']'))?.trim();
+    let (mut rest, quotes) = match inside('{', '}') {
+        Some(items) => (items.trim(), ['"'].as_slice()),
+        None => (inside('[', ']')?.trim(), ['"', '\''].as_slice()),
+    };
 
     let mut items = Vec::new();
     while !rest.is_empty() {
-        let (item, after) = match rest.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"')?,
-            None => rest.split_at(rest.find(',').unwrap_or(rest.len())),
+        let (item, after) = if rest.starts_with(quotes) {
+            split_quoted(rest).map(|(item, after)| (Some(item), after))?
+        } else {
+            let (word, after) = rest.split_at(rest.find(',').unwrap_or(rest.len()));
+            let word = word.trim();
+            if word.is_empty() || word.contains(quotes) || word.contains(['{', '}', '[', ']', '\\'])
+            {
+                return None;
+            }
+            (
+                (!word.eq_ignore_ascii_case("null")).then(|| word.to_owned()),
+                after,
+            )
         };
-        let is_quoted = rest.starts_with('"');
-        if item.contains('\\') || !is_quoted && item.contains(['{', '}', '[', ']', '"', '\'']) {
-            return None;
-        }
 
-        items.push(match item.trim() {
-            _ if is_quoted => Some(item),
-            "" => return None,
-            word if word.eq_ignore_ascii_case("null") => None,
-            word => Some(word),
-        });
+        items.push(item);
         rest = match after.trim() {
             "" => "",
             more => Some(more.strip_prefix(',')?.trim()).filter(|it| !it.is_empty())?,
         };
     }
     Some(items)
+}
+
+/// The quoted item at the start of `text` without its escapes, and the text after it.
+fn split_quoted(text: &str) -> Option<(String, &str)> {
+    let mut characters = text.chars();
+    let quote = characters.next()?;
+
+    let mut item = String::new();
+    loop {
+        match characters.next()? {
+            '\\' => item.push(characters.next()?),
+            end if end == quote => return Some((item, characters.as_str())),
+            other => item.push(other),
+        }
+    }
 }
 
 fn parse_lists(texts: &ArrayRef, is_lenient: bool) -> Result<ArrayRef> {

@@ -45,7 +45,8 @@ pub(super) fn expand_list_literal(expr: &mut Expr) -> Option<Expr> {
 /// The items of a literal such as `'{a,"b c",null}'` or `'[1, 2]'`. `None` if it is invalid or nested.
 pub(super) fn literal_items(literal: &Expr) -> Option<Vec<Expr>> {
     let items = split_list(string_of(literal)?)?.into_iter();
-    let to_expr = |item: Option<&str>| item.map_or_else(|| Expr::value(Value::Null), string);
+    let to_expr =
+        |item: Option<String>| item.map_or_else(|| Expr::value(Value::Null), |it| string(&it));
     Some(items.map(to_expr).collect())
 }
 

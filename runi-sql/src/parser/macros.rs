@@ -5,8 +5,8 @@ use crate::functions::library::macros::{Macro, alias_target, macros_named};
 use crate::functions::reference::{REWRITTEN, name_of};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Spanned,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArgumentList, FunctionArguments, Ident, ObjectName, Spanned,
 };
 use runi_model::sql::{SqlError, SqlErrorKind};
 use std::sync::LazyLock;
@@ -68,8 +68,15 @@ pub(super) fn expand_macro(
     let args: Vec<_> = values.iter().map(|(name, value)| (*name, value)).collect();
 
     // An `order by` breaks the ties of `mode`, which otherwise sorts by value.
+    let is_order = |clause: &_| matches!(clause, FunctionArgumentClause::OrderBy(_));
     let body = match name {
-        "mode" if !list.clauses.is_empty() => "list_mode(array_agg($value))",
+        "mode" if list.clauses.iter().any(is_order) => {
+            if list.args.len() > 1 {
+                let message = "`mode` has both a direction and an `order by`";
+                return expander.reject(span, message, "remove one of them");
+            }
+            "list_mode(array_agg($value))"
+        }
         _ => definition.body,
     };
     let body = expander.expr_with(body, span, &args, |expander, part| match part {
