@@ -2,16 +2,17 @@
 
 use crate::error::MountError;
 use crate::health::store_inherited_ids;
-use crate::ownership::{ForeignDatasets, owner};
+use crate::ownership::{ForeignDatasets, owner, path_in_base};
 use crate::slice::{Mount, SPILLS};
-use runi_api::v1::{Job, Run, Start};
+use runi_api::v1::{BaseEnvironment, Job, Run, Start};
 use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to, working_directory};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::graph::ScenarioGraph;
-use runi_model::ir::{Pipeline, RecordFormat, scheme};
+use runi_model::ir::{DataLocation, Pipeline, RecordFormat, scheme};
 use runi_model::location_pattern::{DATASET_STATE, LocationPattern};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 use std::path::{Component, Path, PathBuf};
 
 /// The mounts of a slice.
@@ -34,6 +35,7 @@ pub(crate) struct MountPlanner<'a> {
     run: &'a Run,
     /// The environment's output location, or empty.
     outputs: &'a str,
+    bases: &'a [BaseEnvironment],
     directories: &'a [DataDirectory],
     /// The directories of the run's herd.
     allowed: Vec<PathBuf>,
@@ -68,6 +70,7 @@ impl<'a> MountPlanner<'a> {
         Ok(Self {
             run,
             outputs: &start.outputs,
+            bases: &start.bases,
             directories,
             allowed,
             foreign: ForeignDatasets::new(&start.foreign_datasets, &root),
@@ -77,7 +80,7 @@ impl<'a> MountPlanner<'a> {
 
     /// The mounts for one scenario.
     pub(crate) fn for_run(&self, pipeline: &Pipeline) -> Result<MountPlan, MountError> {
-        self.foreign.check(pipeline, self.outputs)?;
+        self.foreign.check(pipeline, self.outputs, self.bases)?;
 
         let mut plan = self.for_scenario(pipeline)?;
         self.protect_foreign_datasets(&mut plan, &[pipeline]);
@@ -98,7 +101,7 @@ impl<'a> MountPlanner<'a> {
         let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
         let mut inputs = Vec::new();
         for (source, path) in self.local_inputs(pipeline) {
-            let mount = self.mount(path, &self.readable_by(source))?;
+            let mount = self.mount(&path, &self.readable_by(&source))?;
             inputs.push(mount.target.clone());
             // The run itself reports a missing file.
             if mount.target.exists() {
@@ -188,21 +191,29 @@ impl<'a> MountPlanner<'a> {
         scheme(source).is_none() && self.foreign.forbidden(source).is_none()
     }
 
-    /// The location of each local source, and the path to mount for it.
-    fn local_inputs<'p>(&self, pipeline: &'p Pipeline) -> Vec<(&'p str, &'p Path)> {
-        let mounted = |(path, format): (&'p str, RecordFormat)| {
-            // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
-            // is beside the file.
-            let directory = Path::new(path)
-                .ancestors()
-                .nth(2)
-                .filter(|_| format == RecordFormat::Database);
-            (path, directory.unwrap_or_else(|| static_prefix(path)))
-        };
+    /// The declared path of a location, followed by its paths in the outputs of the bases.
+    fn fallback_paths(&self, location: &DataLocation) -> Vec<String> {
+        let bases = self.bases.iter().filter(|base| !base.outputs.is_empty());
+        let copies = bases.map(|base| path_in_base(location, base));
+        once(location.path.clone()).chain(copies).collect()
+    }
 
-        let inputs = pipeline.inputs();
-        let inputs = inputs.filter(|(path, _)| self.is_local_and_permitted(path));
-        inputs.map(mounted).collect()
+    /// Each local location that a source may read, and the path to mount for it.
+    fn local_inputs(&self, pipeline: &Pipeline) -> Vec<(String, PathBuf)> {
+        let mut inputs = Vec::new();
+        for (_, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
+            let is_database = source.location.format.record_format() == RecordFormat::Database;
+            let paths = self.fallback_paths(&source.location).into_iter();
+
+            for path in paths.filter(|path| self.is_local_and_permitted(path)) {
+                // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the
+                // journal is beside the file.
+                let directory = Path::new(&path).ancestors().nth(2).filter(|_| is_database);
+                let mounted = directory.unwrap_or_else(|| static_prefix(&path)).to_owned();
+                inputs.push((path, mounted));
+            }
+        }
+        inputs
     }
 
     /// Read-only mounts for the state of the datasets that the sources read, which has the labels of
@@ -210,21 +221,27 @@ impl<'a> MountPlanner<'a> {
     fn source_states(&self, pipeline: &Pipeline) -> Vec<Mount> {
         let mut mounts = Vec::new();
         for (node, source) in pipeline.sources() {
-            let path = &source.location.path;
-            if !self.is_local_and_permitted(path) {
-                continue;
+            let location = &source.location;
+            let upstream = pipeline.dataset_paths(node.id).into_iter();
+            let upstream: Vec<_> = upstream
+                .map(|path| self.fallback_paths(&location.with_template(Some(&path))))
+                .collect();
+
+            for (layer, path) in self.fallback_paths(location).iter().enumerate() {
+                if !self.is_local_and_permitted(path) {
+                    continue;
+                }
+
+                let datasets = upstream.iter().filter_map(|paths| paths.get(layer));
+                let states = datasets
+                    .chain(self.foreign.granted(path).map(|it| &it.location))
+                    .map(|path| static_prefix(path).join(DATASET_STATE))
+                    .chain([state_of_file(Path::new(path))]);
+
+                let bases = self.readable_by(path);
+                let found = states.filter_map(|state| self.mount(&state, &bases).ok());
+                mounts.extend(found.filter(|mount| mount.target.exists()));
             }
-
-            let mut datasets = pipeline.dataset_paths(node.id);
-            datasets.extend(self.foreign.granted(path).map(|it| it.location.clone()));
-            let states = datasets
-                .iter()
-                .map(|path| static_prefix(path).join(DATASET_STATE))
-                .chain([state_of_file(Path::new(path))]);
-
-            let bases = self.readable_by(path);
-            let found = states.filter_map(|state| self.mount(&state, &bases).ok());
-            mounts.extend(found.filter(|mount| mount.target.exists()));
         }
         mounts
     }
@@ -235,7 +252,7 @@ impl<'a> MountPlanner<'a> {
         let mut used = Vec::new();
         for pipeline in pipelines {
             let inputs = self.local_inputs(pipeline).into_iter();
-            used.extend(inputs.map(|(source, _)| self.foreign.resolve(source)));
+            used.extend(inputs.map(|(source, _)| self.foreign.resolve(&source)));
         }
 
         let mut read_only = Vec::new();
@@ -281,14 +298,15 @@ impl<'a> MountPlanner<'a> {
                     .any(|it| dataset.starts_with(&pattern(it)))
         };
 
-        for (_, source) in pipelines.iter().flat_map(|pipeline| pipeline.sources()) {
-            let read = self.foreign.resolve(&source.location.path);
+        let sources = pipelines.iter().flat_map(|pipeline| pipeline.sources());
+        for location in sources.flat_map(|(_, source)| self.fallback_paths(&source.location)) {
+            let read = self.foreign.resolve(&location);
             let mut forbidden = self.foreign.iter().filter(|(_, it)| !it.is_readable);
             if let Some((_, dataset)) =
                 forbidden.find(|(it, _)| it.overlaps(&read) && is_visible(it))
             {
                 return Err(MountError::NoReadGrant {
-                    location: source.location.path.clone(),
+                    location,
                     owner: owner(dataset),
                 });
             }

@@ -4,8 +4,8 @@
 //! and overrides can redirect a scenario, so the agent checks what the run really uses.
 
 use crate::error::MountError;
-use runi_api::v1::ForeignDataset;
-use runi_model::ir::Pipeline;
+use runi_api::v1::{BaseEnvironment, ForeignDataset};
+use runi_model::ir::{DataLocation, Pipeline};
 use runi_model::location_pattern::LocationPattern;
 use std::path::Path;
 
@@ -62,7 +62,12 @@ impl<'s> ForeignDatasets<'s> {
 
     /// Rejects a scenario that writes a foreign dataset, or reads one without a grant. `outputs` is
     /// the environment's output location, or empty.
-    pub(crate) fn check(&self, pipeline: &Pipeline, outputs: &str) -> Result<(), MountError> {
+    pub(crate) fn check(
+        &self,
+        pipeline: &Pipeline,
+        outputs: &str,
+        bases: &[BaseEnvironment],
+    ) -> Result<(), MountError> {
         let outputs = Some(outputs).filter(|outputs| !outputs.is_empty());
 
         let sinks = pipeline.sinks.iter();
@@ -84,19 +89,30 @@ impl<'s> ForeignDatasets<'s> {
             }
         }
 
-        // With `outputs`, the declared location is only a fallback. Without a grant, the mount
-        // plan keeps it out of sight.
         for (_, source) in pipeline.sources() {
-            let location = source.location.redirected(&pipeline.environment, outputs);
-            if let Some(dataset) = self.forbidden(&location) {
-                return Err(MountError::NoReadGrant {
-                    location,
-                    owner: owner(dataset),
-                });
+            // The mount plan hides a local fallback that has no grant, but it cannot hide a store.
+            let fallbacks = bases.iter().filter(|_| !source.previous);
+            let fallbacks = fallbacks.map(|base| path_in_base(&source.location, base));
+            let remote = fallbacks.filter(|path| !LocationPattern::new(path).is_local());
+
+            let own = source.location.redirected(&pipeline.environment, outputs);
+            for location in std::iter::once(own).chain(remote) {
+                if let Some(dataset) = self.forbidden(&location) {
+                    return Err(MountError::NoReadGrant {
+                        location,
+                        owner: owner(dataset),
+                    });
+                }
             }
         }
         Ok(())
     }
+}
+
+/// Where a base environment writes a declared location.
+pub(crate) fn path_in_base(location: &DataLocation, base: &BaseEnvironment) -> String {
+    let outputs = Some(base.outputs.as_str()).filter(|outputs| !outputs.is_empty());
+    location.redirected(&base.name, outputs)
 }
 
 pub(crate) fn owner(dataset: &ForeignDataset) -> String {

@@ -4,11 +4,10 @@ use crate::limits::default_memory_limit;
 use runi_connectors::adbc::DriverHost;
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
-use runi_io::connector::{Connectors, OutputRedirect};
+use runi_io::connector::{Connectors, DeclaredDataset, OutputRedirect};
 use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{Environment, SecretSource, Workspace};
 use runi_model::ir::Pipeline;
-use runi_model::location_pattern::LocationPattern;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -126,18 +125,16 @@ pub fn output_redirect(workspace: &Workspace) -> Option<OutputRedirect> {
     let environment = workspace.environment();
     let mut redirect = OutputRedirect::new(&environment.name, environment.outputs.as_ref()?);
 
-    let environments = &workspace.manifest().environments;
-    let base_of = |environment: &Environment| environments.get(environment.base.as_ref()?);
-    let bases = std::iter::successors(base_of(environment), |base| base_of(base));
-    // An invalid manifest can have a cycle.
-    for base in bases.take(environments.len()) {
+    redirect.hides_declared = true;
+    for base in workspace.manifest().fallback_bases(environment) {
         match &base.outputs {
             Some(path) => redirect.bases.push(OutputRedirect::new(&base.name, path)),
-            None => return Some(redirect),
+            None => redirect.hides_declared = false,
         }
     }
 
-    let written = workspace.scenarios().flat_map(|(_, facts)| facts.outputs());
-    redirect.hidden = written.map(LocationPattern::new).collect();
+    let sinks = workspace.scenarios().flat_map(|(_, facts)| &facts.sinks);
+    let datasets = sinks.map(|sink| DeclaredDataset::new(sink.path_template()));
+    redirect.datasets = datasets.collect();
     Some(redirect)
 }

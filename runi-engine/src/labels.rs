@@ -51,6 +51,7 @@ pub fn sensitive_columns(
         datasets,
         sinks,
         is_written: !sinks.is_empty(),
+        is_previous_output: false,
         options,
     };
     let found = search.find(Lookup::StateOnly)?;
@@ -87,6 +88,7 @@ pub(crate) fn stored_columns(
         datasets: &[],
         sinks: &[],
         is_written: true,
+        is_previous_output: false,
         options,
     };
     let mut found = search.find(Lookup::StateOnly)?;
@@ -193,6 +195,7 @@ impl SourceCheck<'_> {
             datasets: &self.pipeline.dataset_paths(self.node.id),
             sinks: &sinks,
             is_written: !sinks.is_empty() && !self.source.previous,
+            is_previous_output: self.source.previous,
             options,
         };
         let found = search.find(lookup);
@@ -204,6 +207,7 @@ impl SourceCheck<'_> {
         // The source itself is probably unreadable too, and its error says more.
         let spec = SourceSpec {
             interrupt: &options.interrupt,
+            is_previous_output: self.source.previous,
             ..SourceSpec::of(&self.node.name, location, self.contract(), &options.root)
         };
         match options.connectors.read(&spec, &ReadOptions::default()) {
@@ -618,6 +622,7 @@ struct RowSearch<'a> {
     sinks: &'a [UpstreamSink],
     /// See [`FoundRows::is_written`].
     is_written: bool,
+    is_previous_output: bool,
     options: &'a RunOptions,
 }
 
@@ -640,21 +645,7 @@ impl RowSearch<'_> {
             ..FoundRows::default()
         };
         for path in own.iter().chain(datasets) {
-            let declared = self.dataset(path);
-
-            // This is the order of `Connectors::read_locations`.
-            let outputs = self.options.connectors.outputs();
-            let layers = outputs.into_iter().flat_map(OutputRedirect::layers);
-            let mut rows = None;
-            for redirected in layers.filter_map(|layer| declared.redirected(layer)) {
-                rows = found.read(&redirected, Lookup::ExistingRows)?;
-                if rows.is_some() {
-                    break;
-                }
-            }
-            if rows.is_none() {
-                rows = found.read(&declared, lookup)?;
-            }
+            let rows = self.read_first_copy(path, lookup, &mut found)?;
             found.rows.extend(rows.into_iter().flatten());
         }
 
@@ -665,7 +656,7 @@ impl RowSearch<'_> {
             }
 
             // The source reads only a part of such a dataset, which its loads do not describe.
-            let rows = found.read(&self.dataset(&path), lookup)?;
+            let rows = self.read_first_copy(&path, lookup, &mut found)?;
             let rows = rows.into_iter().flatten();
             found.rows.extend(rows.map(|rows| StoredRows {
                 loads: Vec::new(),
@@ -674,6 +665,33 @@ impl RowSearch<'_> {
             }));
         }
         Ok(found)
+    }
+
+    /// Reads the copy of a dataset that the source would, in the order of
+    /// `Connectors::read_locations`.
+    fn read_first_copy(
+        &self,
+        path: &str,
+        lookup: Lookup,
+        found: &mut FoundRows,
+    ) -> Result<Option<Vec<StoredRows>>, StorageError> {
+        let declared = self.dataset(path);
+        let connectors = &self.options.connectors;
+        let layers = connectors.outputs().into_iter();
+        let layers = layers.flat_map(OutputRedirect::layers);
+        let mut copies = layers.filter_map(|layer| declared.redirected(layer));
+
+        if self.is_previous_output && connectors.own_copy(self.location).is_some() {
+            let own = copies.next();
+            return found.read(own.as_ref().unwrap_or(&declared), lookup);
+        }
+
+        for copy in copies {
+            if let Some(rows) = found.read(&copy, Lookup::ExistingRows)? {
+                return Ok(Some(rows));
+            }
+        }
+        found.read(&declared, lookup)
     }
 
     fn dataset(&self, path: &str) -> DatasetRead<'_> {

@@ -89,6 +89,126 @@ fn an_environment_reads_only_its_own_outputs_and_those_of_its_bases() {
     assert_eq!(space.text("dev/alice/out/report.csv"), "total\n11\n");
 }
 
+/// A workspace with these scenarios, in which `prod` has its own outputs too.
+fn layered(scenarios: &str) -> Space {
+    let space = space();
+    space.replace("Runi.toml", "[env.prod]", "[env.prod]\noutputs = \"prod\"");
+    space.write("features/sales.dsl", format!("Feature: Sales\n{scenarios}"));
+    space
+}
+
+fn copy(name: &str, from: &str, to: &str) -> String {
+    format!(
+        "\nScenario: {name}\n  @source(type=csv, path=\"{from}\", contract=Sale) as sales\n  \
+         @sink(type=csv, path=\"{to}\", contract=Sale)\n"
+    )
+}
+
+#[test]
+fn an_input_beside_an_output_is_read_in_every_environment() {
+    for input in ["in/**/*.csv", "in/", "in/sales.csv"] {
+        let daily = copy("daily", "in/sales.csv", "in/${start}.json")
+            .replace("  @sink(type=csv", "  @interval(day)\n  @sink(type=json");
+        let report = copy("report", "in/sales.csv", "in/report.json")
+            .replace("@sink(type=csv", "@sink(type=json");
+        let space = layered(&(copy("load", input, "out/all.csv") + &daily + &report));
+
+        space.runi(&["run", "load", "--env", "prod"]).exits(0);
+
+        assert_eq!(space.text("prod/out/all.csv"), space.text("in/sales.csv"));
+    }
+}
+
+#[test]
+fn a_pattern_fails_instead_of_leaving_out_the_files_of_another_location() {
+    let parts = ["a", "b"].map(|it| copy(it, "in/sales.csv", &format!("parts/{it}.csv")));
+    let space = layered(&(parts.concat() + &copy("all", "parts/*.csv", "out/all.csv")));
+    let fails = |environment: &str, part: &str| {
+        let failed = space.runi(&["run", "all", "--env", environment]);
+        let message = &failed.exits(4).stderr;
+        assert!(message.contains(part), "{message}");
+    };
+
+    space.runi(&["run"]).exits(0);
+    fails("prod", "`parts/a.csv`");
+
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "all", "--env", "alice"]).exits(0);
+    space.runi(&["run", "a", "--env", "alice"]).exits(0);
+    fails("alice", "`prod/parts/b.csv`");
+
+    space.runi(&["run", "b", "all", "--env", "alice"]).exits(0);
+    assert_eq!(space.text("dev/alice/out/all.csv").lines().count(), 7);
+
+    space.write("parts/manual.csv", "id,amount\n9,9\n");
+    fails("prod", "`parts/manual.csv`");
+}
+
+#[test]
+fn the_outputs_of_other_days_belong_to_their_environment() {
+    let daily = copy("daily", "in/sales.csv", "out/${day}.csv");
+    let space = layered(&(daily + &copy("first", "out/2026-01-04.csv", "first.csv")));
+    let variable = "[vars]\nday = 2026-01-05\n\n[env.prod]";
+    space.replace("Runi.toml", "[env.prod]", variable);
+    space
+        .runi(&["run", "daily", "--var", "day=2026-01-04"])
+        .exits(0);
+
+    space.runi(&["run", "first", "--env", "prod"]).exits(4);
+}
+
+#[test]
+fn the_previous_output_starts_empty_in_each_environment() {
+    let space = layered(
+        r#"
+Scenario: New
+  @source(type=csv, path="in/sales.csv", contract=Sale) as sales
+  @source(type=previous, sink=seen, contract=Sale) as known
+  @step(name=Unknown)
+    @do  select * from sales where id not in (select id from known)
+  @sink(name=seen, type=delta, path="out/seen", mode=append, contract=Sale)
+
+Scenario: Count
+  @source(type=delta, path="out/seen", contract=Sale) as seen
+  @step(name=Total)
+    @do  select count(*) as sales from seen
+  @sink(type=csv, path="out/count.csv")
+"#,
+    );
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.write("in/sales.csv", "id,amount\n1,10\n4,40\n");
+
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    assert_eq!(space.text("dev/alice/out/count.csv"), "sales\n2\n");
+}
+
+#[test]
+fn an_empty_partition_is_not_taken_from_the_base() {
+    let space = layered(
+        r#"
+Scenario: Split
+  @source(type=csv, path="in/sales.csv", contract=Sale) as sales
+  @step(name=Positive)
+    @do  keep where amount > 0
+  @sink(type=parquet, path="out/sales/", partition=id, contract=Sale)
+
+Scenario: First
+  @source(type=parquet, path="out/sales/id=1/*.parquet", contract=Sale) as first
+  @sink(type=csv, path="out/first.csv", contract=Sale)
+"#,
+    );
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "first", "--env", "alice"]).exits(0);
+
+    space.replace("features/sales.dsl", "amount > 0", "amount > 10");
+    space.runi(&["run", "split", "--env", "alice"]).exits(0);
+
+    let failed = space.runi(&["run", "first", "--env", "alice"]);
+    let message = &failed.exits(4).stderr;
+    assert!(message.contains("dev/alice/out/sales/id=1"), "{message}");
+}
+
 #[test]
 fn only_changed_scenarios_and_those_that_read_from_them_run() {
     let space = space().committed();

@@ -50,7 +50,17 @@ pub(crate) struct Deployment {
     pub environment: String,
     /// The directory or address for all outputs of the environment.
     pub outputs: Option<String>,
+    /// The environments whose outputs it falls back to, nearest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bases: Vec<DeployedBase>,
     pub scenarios: BTreeMap<String, DeployedScenario>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DeployedBase {
+    pub environment: String,
+    /// `None` if it writes the declared locations.
+    pub outputs: Option<String>,
 }
 
 /// What an artifact declares.
@@ -334,6 +344,7 @@ impl DeclaredState {
             workspace: artifact.name().to_owned(),
             environment: environment.to_owned(),
             outputs: outputs.clone(),
+            bases: deployed_bases(&manifest, environment),
             scenarios: scenarios.collect(),
         };
         let catalog =
@@ -798,6 +809,16 @@ pub(crate) struct SinkOutput {
     version: String,
 }
 
+fn deployed_bases(manifest: &WorkspaceManifest, environment: &str) -> Vec<DeployedBase> {
+    let own = manifest.environments.get(environment).into_iter();
+    let bases = own.flat_map(|own| manifest.fallback_bases(own));
+    let deployed = bases.map(|base| DeployedBase {
+        environment: base.name.clone(),
+        outputs: base.outputs.clone(),
+    });
+    deployed.collect()
+}
+
 /// With `outputs`, a source reads the environment's own copy of what its `writers` write.
 fn input_locations(
     pipeline: &Pipeline,
@@ -859,6 +880,7 @@ mod tests {
             workspace: "shop".to_owned(),
             environment: "dev".to_owned(),
             outputs: None,
+            bases: Vec::new(),
             scenarios: scenarios.iter().map(deployed).collect(),
         }
     }

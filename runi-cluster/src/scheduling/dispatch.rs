@@ -203,6 +203,11 @@ pub(super) fn start_order(
     let deployment = deployments.get(&EnvironmentId::new(&run.workspace, &run.environment));
     let used = deployment.and_then(|deployment| known_locations(deployment, run));
     let directories = controller.agents.directories(agent);
+    let bases = deployment.into_iter().flat_map(|it| &it.bases);
+    let bases = bases.map(|base| api::BaseEnvironment {
+        name: base.environment.clone(),
+        outputs: base.outputs.clone().unwrap_or_default(),
+    });
 
     Ok(api::Start {
         run: Some(run.clone()),
@@ -212,6 +217,7 @@ pub(super) fn start_order(
         outputs: deployment
             .and_then(|it| it.outputs.clone())
             .unwrap_or_default(),
+        bases: bases.collect(),
         key: keyring.file_key(&HerdId::of(run)).to_vec().into(),
         token: controller.auth.signer.token(run, &issuer)?,
         executor_token,
@@ -221,7 +227,8 @@ pub(super) fn start_order(
 
 /// The locations that a run reads and writes. `None` if they can differ from the deployed ones.
 fn known_locations<'d>(deployment: &'d Deployment, run: &Run) -> Option<Vec<&'d str>> {
-    if !run.overrides.is_empty() || run.artifact != deployment.artifact {
+    let may_fall_back = !deployment.bases.is_empty();
+    if may_fall_back || !run.overrides.is_empty() || run.artifact != deployment.artifact {
         return None;
     }
 

@@ -208,7 +208,9 @@ fn footers(
     connectors: &Connectors,
     spec: &SourceSpec<'_>,
 ) -> Result<Option<Vec<ArrowReaderMetadata>>, EngineError> {
+    // With redirected outputs, the rows may be in other files than the declared ones.
     if spec.location.scheme().is_some()
+        || connectors.outputs().is_some()
         || spec.location.encryption_key().is_some()
         || spec.location.is_shaped()
     {

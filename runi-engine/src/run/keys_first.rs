@@ -122,6 +122,7 @@ impl Execution {
             demand,
             hashes_content,
             skips_dangling_links: source.skips_dangling_links(),
+            is_previous_output: source.previous,
             key: None,
             interrupt: &self.context.interrupt,
         };

@@ -71,6 +71,7 @@ fn open_batch_sources(
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
             skips_dangling_links: source.skips_dangling_links(),
+            is_previous_output: source.previous,
             key: None,
             interrupt: &context.interrupt,
         };

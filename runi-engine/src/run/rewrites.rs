@@ -195,6 +195,7 @@ fn read(
             &SourceSpec {
                 read_before,
                 skips_dangling_links: source.skips_dangling_links(),
+                is_previous_output: source.previous,
                 demand: Some(&demand),
                 ..spec
             },

@@ -98,11 +98,15 @@ fn newer_location(
         StorageFormat::Delta
     };
 
-    let alternative = options.connectors.written(&DataLocation::new(path, format));
-    let other = read_state(&alternative, options)?;
-    let own = read_state(&options.connectors.written(location), options)?;
+    // Both are compared in the environment whose copy the source reads.
+    let connectors = &options.connectors;
+    let copies = connectors.read_locations(location);
+    let alternatives = connectors.read_locations(&DataLocation::new(path, format));
+    let mut pairs = copies.iter().zip(alternatives.iter());
+    let (own, alternative) = pairs.find_map(|(copy, it)| Some((read_state(copy, options)?, it)))?;
+    let other = read_state(alternative, options)?;
 
-    (own.has_moved_to(&other) && has_rows(&alternative, options)).then_some(alternative.path)
+    (own.has_moved_to(&other) && has_rows(alternative, options)).then(|| alternative.path.clone())
 }
 
 /// `None` after an error, because the reader may have no access to the other location.

@@ -32,6 +32,7 @@ mod content;
 mod discovery;
 mod drain;
 mod erasure;
+mod fallback;
 mod interruptible;
 mod maintenance;
 mod redirect;
@@ -45,7 +46,7 @@ pub use discovery::{
 pub use drain::{contract_of, drain, read_all};
 pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches};
 pub use maintenance::{ColumnRewrite, ConvertValues, PendingCompaction, TableMaintenance};
-pub use redirect::{OutputRedirect, ReadLocations};
+pub use redirect::{DeclaredDataset, OutputRedirect, ReadLocations};
 pub use registry::Connectors;
 pub use state::{STATE_DIRECTORY, StateStore, StateTarget, StoredState};
 

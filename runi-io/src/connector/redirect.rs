@@ -14,9 +14,29 @@ pub struct OutputRedirect {
     pub environment: String,
     /// The redirects of the environments that this one is based on, nearest first.
     pub bases: Vec<Self>,
-    /// The declared locations that sources must not fall back to, because an unrelated environment
-    /// writes them.
-    pub hidden: Arc<[LocationPattern]>,
+    /// The datasets that the workspace writes. All other locations are inputs.
+    pub datasets: Arc<[DeclaredDataset]>,
+    /// Whether sources must not fall back to the declared locations of the [`Self::datasets`],
+    /// because an unrelated environment writes them.
+    pub hides_declared: bool,
+}
+
+/// The declared location of a sink.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DeclaredDataset {
+    pub(super) path: String,
+    pub(super) pattern: LocationPattern,
+}
+
+impl DeclaredDataset {
+    /// `path` may contain `${start}` and `${end}`.
+    #[must_use]
+    pub fn new(path: String) -> Self {
+        Self {
+            pattern: LocationPattern::new(&path),
+            path,
+        }
+    }
 }
 
 /// The locations at which a source looks for its data.
@@ -28,6 +48,13 @@ pub struct ReadLocations {
     pub last: DataLocation,
 }
 
+impl ReadLocations {
+    /// All of them, in the order of the search.
+    pub fn iter(&self) -> impl Iterator<Item = &DataLocation> {
+        self.preferred.iter().chain([&self.last])
+    }
+}
+
 impl OutputRedirect {
     /// A redirect without bases, whose sources fall back to all declared locations.
     #[must_use]
@@ -36,7 +63,8 @@ impl OutputRedirect {
             path: path.to_owned(),
             environment: environment.to_owned(),
             bases: Vec::new(),
-            hidden: Arc::default(),
+            datasets: Arc::default(),
+            hides_declared: false,
         }
     }
 
@@ -45,11 +73,10 @@ impl OutputRedirect {
         std::iter::once(self).chain(&self.bases)
     }
 
-    /// Whether a declared location is one of the [`Self::hidden`] ones.
-    #[must_use]
-    pub fn hides(&self, location: &DataLocation) -> bool {
+    /// The dataset that contains everything at a declared location.
+    pub(super) fn dataset_of(&self, location: &DataLocation) -> Option<&DeclaredDataset> {
         let read = LocationPattern::new(&location.path);
-        self.hidden.iter().any(|written| written.overlaps(&read))
+        self.datasets.iter().find(|it| it.pattern.contains(&read))
     }
 
     /// The redirected location of an output.

@@ -125,11 +125,12 @@ impl Connectors {
 
     /// Maps a redirected path back to the path that the scenario declares.
     pub fn declared_path<'a>(&self, path: &'a str) -> &'a str {
-        let inside = self
-            .outputs
-            .as_ref()
-            .and_then(|outputs| path.strip_prefix(outputs.path.trim_end_matches('/')));
-        inside.map_or(path, |inside| inside.trim_start_matches('/'))
+        let mut layers = self.outputs.iter().flat_map(OutputRedirect::layers);
+        let inside = layers.find_map(|layer| {
+            let inside = path.strip_prefix(layer.path.trim_end_matches('/'))?;
+            inside.strip_prefix('/')
+        });
+        inside.unwrap_or(path)
     }
 
     /// Stops redirecting sinks, for those that only serve a command such as `runi show`.
@@ -194,19 +195,25 @@ impl Connectors {
     /// # Errors
     /// When they cannot be listed.
     pub fn files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
-        let files_at = |location: &DataLocation| {
-            let connector = self.get(location)?;
-            connector.existing_files(&SourceSpec { location, ..*spec })
-        };
+        self.reject_split_source(spec)?;
 
-        let locations = self.read_locations(spec.location);
-        for location in &locations.preferred {
-            let files = files_at(location)?;
-            if !files.is_empty() {
+        let locations = self.source_locations(spec);
+        for (layer, location) in locations.preferred.iter().enumerate() {
+            let files = self.files_at(location, spec)?;
+            if !files.is_empty() || self.has_enclosing_dataset(layer, spec)? {
                 return Ok(files);
             }
         }
-        files_at(&locations.last)
+        self.files_at(&locations.last, spec)
+    }
+
+    pub(super) fn files_at(
+        &self,
+        location: &DataLocation,
+        spec: &SourceSpec<'_>,
+    ) -> Result<Vec<DataFile>, StorageError> {
+        let connector = self.get(location)?;
+        connector.existing_files(&SourceSpec { location, ..*spec })
     }
 
     /// Opens a source at the first of its [`Self::read_locations`] that exists.
@@ -224,10 +231,8 @@ impl Connectors {
             ..*spec
         };
 
-        self.with_first_input(spec.location, |location| {
-            let connector = self.get(location)?;
-            connector.read(&SourceSpec { location, ..*spec }, options)
-        })
+        self.reject_split_source(spec)?;
+        self.with_first_input(spec, |spec| self.get(spec.location)?.read(spec, options))
     }
 
     /// The status of the table that [`Connectors::read`] would open.
@@ -239,43 +244,11 @@ impl Connectors {
         spec: &SourceSpec<'_>,
         cursor: Option<CursorColumn<'_>>,
     ) -> Result<SourceStatus, StorageError> {
-        self.with_first_input(spec.location, |location| {
-            let source = self.get(location)?.source();
-            let source = source.ok_or_else(|| StorageError::no_connector(location))?;
-            source.status(&SourceSpec { location, ..*spec }, cursor)
+        self.with_first_input(spec, |spec| {
+            let source = self.get(spec.location)?.source();
+            let source = source.ok_or_else(|| StorageError::no_connector(spec.location))?;
+            source.status(spec, cursor)
         })
-    }
-
-    /// Where a source looks for its data: in the outputs of the environment, in those of its bases,
-    /// and then at its `declared` location.
-    pub fn read_locations(&self, declared: &DataLocation) -> ReadLocations {
-        let layers = self.outputs.iter().flat_map(OutputRedirect::layers);
-        let mut preferred: Vec<_> = layers.map(|layer| layer.of(declared)).collect();
-        preferred.retain(|location| location != declared);
-        preferred.dedup();
-
-        let is_hidden = self.outputs.as_ref().is_some_and(|it| it.hides(declared));
-        let last = preferred.pop_if(|_| is_hidden);
-        ReadLocations {
-            preferred,
-            last: last.unwrap_or_else(|| declared.clone()),
-        }
-    }
-
-    /// Calls `action` with each of the [`Self::read_locations`], until one has input.
-    fn with_first_input<T>(
-        &self,
-        declared: &DataLocation,
-        action: impl Fn(&DataLocation) -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
-        let locations = self.read_locations(declared);
-        for location in &locations.preferred {
-            match action(location) {
-                Err(StorageError::NoInput { .. }) => {}
-                result => return result,
-            }
-        }
-        action(&locations.last)
     }
 
     /// Begins a write to the effective location of a sink.

@@ -145,6 +145,8 @@ pub struct SourceSpec<'a> {
     /// Whether a dangling symbolic link counts as a missing file instead of an error. An incremental
     /// source loses nothing that way: it has read the file, or will read it when it arrives.
     pub skips_dangling_links: bool,
+    /// Whether the source reads its own scenario's output, with `type=previous`.
+    pub is_previous_output: bool,
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
     /// it.
     pub key: Option<&'a FileKey>,
@@ -172,6 +174,7 @@ impl<'a> SourceSpec<'a> {
             demand: None,
             hashes_content: true,
             skips_dangling_links: false,
+            is_previous_output: false,
             key: None,
             interrupt: &NEVER,
         }

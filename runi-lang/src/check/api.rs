@@ -400,6 +400,16 @@ impl EndpointFacts {
         self.template.as_ref().unwrap_or(&self.path)
     }
 
+    /// The path of a sink on any day and for any interval. Like an interval, a date variable begins
+    /// with its year, so `${start}` stands for it.
+    #[must_use]
+    pub fn path_template(&self) -> String {
+        match &self.all_days_glob {
+            Some(glob) => glob.replace('*', "${start}"),
+            None => self.dataset_path().to_owned(),
+        }
+    }
+
     /// Describes a sink of `scenario` to its readers.
     pub(crate) fn as_upstream(&self, scenario: &ScenarioFacts) -> UpstreamSink {
         UpstreamSink {

@@ -348,6 +348,33 @@ def test_a_snapshot_of_only_invalid_rows_empties_no_target(follower, tmp_path):
     assert workspace.rows() == ""
 
 
+def test_a_stream_follows_the_table_of_its_environment(follower, tmp_path):
+    publish(ORDERS, "insert into shop.orders values (1, 5, 'declared', null)")
+    workspace = follower(tmp_path)
+    manifest = workspace.read("Runi.toml")
+    workspace.write("Runi.toml", f'{manifest}\n[env.dev]\noutputs = "dev"\n')
+    workspace.write("orders.csv", "id,amount,state,note\n2,6,own,\n")
+    workspace.write(
+        "features/load.dsl",
+        """Feature: Load
+
+Scenario: Load
+  @source(type=csv, path="orders.csv", contract=Row) as rows
+  @sink(type=postgres, connection=shop, table="shop.orders", contract=Row, mode=merge)
+""",
+    )
+    workspace.run("run", "load")
+    sql("alter table dev_shop.orders replica identity full")
+    sql("alter publication runi add table dev_shop.orders")
+
+    workspace.run("run", "follow")
+    sql("insert into dev_shop.orders values (3, 7, 'own', null)")
+    assert "read again" not in workspace.run("run", "follow")
+
+    rows = delta(tmp_path / "dev/out/orders").to_pylist()
+    assert sorted(row["id"] for row in rows) == [2, 3]
+
+
 def test_open_transactions(follower, tmp_path):
     """A snapshot has a transaction that commits after its offset, and lacks one that is open. The changes have only the second."""
     publish()

@@ -560,6 +560,35 @@ def test_init_from_topics(kafka, avro_topic, protobuf_topic):
     ]
 
 
+def test_a_stream_follows_the_topic_of_its_environment(kafka):
+    kafka.workspace()
+    manifest = (kafka.root / "Runi.toml").read_text()
+    settings = manifest[manifest.index("[env.dev") :].replace("env.dev", "env.prod")
+    kafka.write("Runi.toml", f'{manifest}[env.prod]\noutputs = "out"\n{settings}')
+    kafka.write("contracts/sale.contract", "Contract: Sale\n  id int64 @required\n")
+    kafka.write(
+        "features/sales.dsl",
+        """Feature: Sales
+
+Scenario: Publish
+  @source(type=csv, path="sales.csv", contract=Sale) as sales
+  @sink(type=kafka, connection=bus, topic=layered, contract=Sale)
+
+Scenario: Follow
+  @source(type=kafka, connection=bus, topic=layered, contract=Sale) as sales
+  @sink(type=delta, path="rows", mode=append)
+""",
+    )
+    kafka.send("layered", b'{"id": 1}')
+    kafka.send("prod_layered", b'{"id": 2}')
+
+    kafka.run("run", "follow", "--env", "prod")
+    kafka.send("prod_layered", b'{"id": 3}')
+    kafka.run("run", "follow", "--env", "prod")
+
+    assert [row["id"] for row in kafka.table("rows", "id")] == [2, 3]
+
+
 def test_sasl_login_and_read_committed(kafka):
     broker = start(Broker(f"\0bob\0{PASSWORD}".encode()))
     kafka.workspace(f"kafka://bob@127.0.0.1:{broker.server_address[1]}?tls=false")

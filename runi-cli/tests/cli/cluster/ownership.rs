@@ -357,6 +357,31 @@ fn an_alert_or_a_fallback_does_not_open_the_files_of_another_environment() {
 }
 
 #[test]
+fn a_run_reads_the_outputs_of_its_base_only_with_a_grant() {
+    let teams = TwoTeams::isolated();
+    let TwoTeams {
+        cluster, ledger, ..
+    } = &teams;
+    let root = ledger.root();
+    let manifest =
+        "[env.dev]\nbase = \"prod\"\noutputs = \"dev\"\n\n[env.prod]\noutputs = \"prod\"";
+    ledger.space.replace("Runi.toml", "[env.prod]", manifest);
+
+    let pay = copy("pay", "in/rows.csv", "new/pay.csv");
+    ledger.write(&[pay, copy("peek", "new/pay.csv", "new/peek.csv")]);
+    cluster.text(root, &["apply", "--env", "prod", "--remove", "--wait"]);
+
+    // Without its input, `dev` cannot build its own copy.
+    std::fs::remove_file(teams.path("finance/in/rows.csv")).unwrap();
+    cluster.rejects(root, &["apply", "--wait"], "in/rows.csv");
+    cluster.rejects(root, &["runs", "trigger", "peek", "--wait"], "new/pay.csv");
+
+    teams.grant("\"finance@dev\" = [\"*\"]");
+    cluster.text(root, &["runs", "trigger", "peek", "--wait"]);
+    wait_for_file(Path::new(&teams.path("finance/dev/new/peek.csv")), ROWS);
+}
+
+#[test]
 fn a_revoked_grant_stops_a_stream() {
     let teams = TwoTeams::sharing_a_directory();
     let TwoTeams {

@@ -47,7 +47,7 @@ impl ExecutorAccess {
             access.keys.extend(location.encryption_key().cloned());
 
             let found = connectors.read_locations(location);
-            for location in found.preferred.iter().chain([&found.last]) {
+            for location in found.iter() {
                 access.add_store(&location.path);
             }
         }

@@ -208,6 +208,7 @@ fn open_sources(
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
             skips_dangling_links: source.skips_dangling_links(),
+            is_previous_output: source.previous,
             interrupt: &context.interrupt,
             ..SourceSpec::of(&node.name, &source.location, contract, &context.root)
         };

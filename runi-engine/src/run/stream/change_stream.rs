@@ -50,6 +50,9 @@ pub(super) struct ChangeStreamCheckpoint {
 pub(super) struct ChangeStream {
     node: NodeId,
     name: String,
+    /// Identifies the source in the checkpoint.
+    declared_path: String,
+    /// The table that is followed, which may be the environment's own copy.
     location: DataLocation,
     binding: Arc<ContractBinding>,
     scenario: String,
@@ -90,16 +93,24 @@ impl ChangeStream {
             EngineError::bug("cannot stream changes from a table", "it has no contract")
         })?;
 
-        let spec = SourceSpec::of(
+        let declared = SourceSpec::of(
             &node.name,
             &source.location,
             Some(&binding.contract),
             &options.root,
         );
+        let connector = options.connectors.get(&source.location)?;
+        let location = options.connectors.locate_stream(&declared, |spec| {
+            let tables = connector.source();
+            tables.map_or(Ok(()), |tables| tables.status(spec, None).map(drop))
+        })?;
+        let spec = SourceSpec {
+            location: &location,
+            ..declared
+        };
+
         let keys = target_keys(pipeline, node, &binding.contract, options);
-        let feed = options
-            .connectors
-            .get(&source.location)?
+        let feed = connector
             .changes()
             .ok_or_else(|| StorageError::no_connector(&source.location))?
             .open_feed(&spec, &writer_id(&options.project, pipeline), keys)?;
@@ -122,7 +133,8 @@ impl ChangeStream {
         Ok(Some(Self {
             node: node.id,
             name: node.name.clone(),
-            location: source.location.clone(),
+            declared_path: source.location.path.clone(),
+            location,
             cursor: stored
                 .filter(|_| reload.is_none())
                 .map(|stored| stored.cursor.clone()),
@@ -353,7 +365,7 @@ impl OpenStream<'_> {
         });
         let source = SourceState {
             name: table.name.clone(),
-            path: table.location.path.clone(),
+            path: table.declared_path.clone(),
             followed,
             ..SourceState::default()
         };

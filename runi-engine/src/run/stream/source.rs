@@ -95,6 +95,11 @@ impl StreamSourceState {
             log: None,
         };
         if let Some(logs) = options.connectors.get(input.spec().location)?.log() {
+            input.location = options.connectors.locate_stream(&input.spec(), |spec| {
+                let log = logs.open_log(spec)?;
+                log.offsets(&PartitionOffsets::new(), Duration::ZERO)
+                    .map(drop)
+            })?;
             input.log = Some(logs.open_log(&input.spec())?);
         }
 

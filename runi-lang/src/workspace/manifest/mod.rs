@@ -131,6 +131,19 @@ impl Default for WorkspaceManifest {
 }
 
 impl WorkspaceManifest {
+    /// The environments whose outputs `environment` falls back to, nearest first. They end with the
+    /// first base that writes the declared locations, if there is one.
+    #[must_use]
+    pub fn fallback_bases<'m>(&'m self, environment: &'m Environment) -> Vec<&'m Environment> {
+        let base_of = |derived: &&'m Environment| {
+            derived.outputs.as_ref()?;
+            self.environments.get(derived.base.as_ref()?)
+        };
+        let bases = std::iter::successors(base_of(&environment), base_of);
+        // An invalid manifest can have a cycle.
+        bases.take(self.environments.len()).collect()
+    }
+
     /// Applies the lint levels to a diagnostic. `None` when it is allowed.
     #[must_use]
     pub fn apply_lint(&self, diagnostic: &Diagnostic) -> Option<Diagnostic> {
