@@ -5,10 +5,10 @@
 //! entry. If a failover or a canceled request prevented it, every election would still need a
 //! majority of the old voters, so three servers could not survive the loss of one.
 
-use super::{Barn, BarnError, Raft, RaftTypes, other, peers};
+use super::{Barn, BarnError, QUORUM_TIMEOUT, Raft, RaftTypes, other, peers};
 use openraft::alias::StoredMembershipOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{BasicNode, ChangeMembers, EntryPayload, Membership, Precondition};
+use openraft::{BasicNode, ChangeMembers, EntryPayload, Membership, Precondition, RaftMetrics};
 use runi_http::RetryPolicy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,8 +44,10 @@ impl Barn {
             .backoff();
         let mut earlier = address_of(&latest, self.id).filter(|earlier| *earlier != address);
 
-        // A new leader can discard a change that is not committed.
-        while !is_admitted(&committed_configuration(&self.raft)) {
+        // A new leader can discard a change that is not committed, or complete it.
+        while !is_admitted(&committed_configuration(&self.raft))
+            || !is_admitted(&latest_configuration(&self.raft))
+        {
             let wait = backoff.next_delay();
             if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
                 tracing::warn!(
@@ -121,10 +123,27 @@ pub(super) async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), Bar
     if is_voter(&configuration, id) {
         return Ok(());
     }
+    wait_for_replication(raft, id).await?;
     change_configuration(raft, |voters, _| {
         voters.insert(id);
     })
     .await
+}
+
+/// Waits until a learner has the log up to its admission. As a voter, an unreachable one could cost
+/// the quorum, and one that is still receiving a snapshot would stall all writes.
+async fn wait_for_replication(raft: &Raft, learner: u64) -> Result<(), BarnError> {
+    let has_admission = |metrics: &RaftMetrics<RaftTypes>| {
+        let progress = metrics
+            .replication
+            .as_ref()
+            .and_then(|all| all.get(&learner));
+        progress.is_some_and(|stored| stored >= metrics.membership_config.log_id())
+    };
+
+    let wait = raft.wait(Some(QUORUM_TIMEOUT));
+    let replicated = wait.metrics(has_admission, "the new server's log").await;
+    replicated.map(drop).map_err(BarnError::unavailable)
 }
 
 /// Commits a configuration with at most one voter more or less. Fails after a concurrent change.
@@ -279,19 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_never_became_a_voter_can_be_removed() {
+    fn an_unreachable_server_does_not_become_a_voter_and_can_be_removed() {
         runtime().block_on(async {
             let ca = CertificateAuthority::generate().unwrap();
             let server = Server::start(&ca, 1).await;
             let barn = &server.barn;
-            let unreachable = BasicNode::new("127.0.0.1:1");
-            barn.raft.add_learner(2, unreachable, false).await.unwrap();
-            let wait = barn.raft.wait(Some(TIMEOUT));
-            let is_listed = wait.metrics(
-                |metrics| address_of(&metrics.committed_membership_config, 2).is_some(),
-                "the learner",
-            );
-            is_listed.await.unwrap();
+            admit(&barn.raft, 2, "127.0.0.1:1").await.unwrap_err();
+            assert_eq!(barn.servers().addresses.len(), 2);
 
             barn.remove(2).await.unwrap();
 
