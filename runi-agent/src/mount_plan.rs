@@ -2,7 +2,7 @@
 
 use crate::error::MountError;
 use crate::health::store_inherited_ids;
-use crate::ownership::{ForeignDatasets, owner, path_in_base};
+use crate::ownership::{ForeignDatasets, no_grant, path_in_base};
 use crate::slice::{Mount, SPILLS};
 use runi_api::v1::{BaseEnvironment, Job, Run, Start};
 use runi_model::data_directory::{DataDirectory, DirectoryScope, available_to, working_directory};
@@ -201,11 +201,20 @@ impl<'a> MountPlanner<'a> {
     /// Each local location that a source may read, and the path to mount for it.
     fn local_inputs(&self, pipeline: &Pipeline) -> Vec<(String, PathBuf)> {
         let mut inputs = Vec::new();
-        for (_, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
+        for (node, source) in pipeline.sources().filter(|(_, source)| !source.previous) {
             let is_database = source.location.format.record_format() == RecordFormat::Database;
-            let paths = self.fallback_paths(&source.location).into_iter();
 
-            for path in paths.filter(|path| self.is_local_and_permitted(path)) {
+            // A base has no copy of an input, and its directory may not be on this agent.
+            let is_dataset = pipeline.sinks_read_by(node.id).next().is_some();
+            let mut paths = self.fallback_paths(&source.location);
+            paths.retain(|path| {
+                is_dataset || *path == source.location.path || self.foreign.granted(path).is_some()
+            });
+
+            for path in paths
+                .into_iter()
+                .filter(|it| self.is_local_and_permitted(it))
+            {
                 // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the
                 // journal is beside the file.
                 let directory = Path::new(&path).ancestors().nth(2).filter(|_| is_database);
@@ -298,17 +307,13 @@ impl<'a> MountPlanner<'a> {
                     .any(|it| dataset.starts_with(&pattern(it)))
         };
 
-        let sources = pipelines.iter().flat_map(|pipeline| pipeline.sources());
-        for location in sources.flat_map(|(_, source)| self.fallback_paths(&source.location)) {
-            let read = self.foreign.resolve(&location);
+        for (_, source) in pipelines.iter().flat_map(|pipeline| pipeline.sources()) {
+            let read = self.foreign.resolve(&source.location.path);
             let mut forbidden = self.foreign.iter().filter(|(_, it)| !it.is_readable);
             if let Some((_, dataset)) =
                 forbidden.find(|(it, _)| it.overlaps(&read) && is_visible(it))
             {
-                return Err(MountError::NoReadGrant {
-                    location,
-                    owner: owner(dataset),
-                });
+                return Err(no_grant(source.location.path.clone(), dataset));
             }
         }
         Ok(())

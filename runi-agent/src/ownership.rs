@@ -5,7 +5,7 @@
 
 use crate::error::MountError;
 use runi_api::v1::{BaseEnvironment, ForeignDataset};
-use runi_model::ir::{DataLocation, Pipeline};
+use runi_model::ir::{DataLocation, Pipeline, UpstreamSink};
 use runi_model::location_pattern::LocationPattern;
 use std::path::Path;
 
@@ -89,23 +89,48 @@ impl<'s> ForeignDatasets<'s> {
             }
         }
 
-        for (_, source) in pipeline.sources() {
-            // The mount plan hides a local fallback that has no grant, but it cannot hide a store.
+        for (node, source) in pipeline.sources() {
+            let own = source.location.redirected(&pipeline.environment, outputs);
             let fallbacks = bases.iter().filter(|_| !source.previous);
             let fallbacks = fallbacks.map(|base| path_in_base(&source.location, base));
-            let remote = fallbacks.filter(|path| !LocationPattern::new(path).is_local());
-
-            let own = source.location.redirected(&pipeline.environment, outputs);
-            for location in std::iter::once(own).chain(remote) {
+            for location in std::iter::once(own).chain(fallbacks) {
                 if let Some(dataset) = self.forbidden(&location) {
-                    return Err(MountError::NoReadGrant {
-                        location,
-                        owner: owner(dataset),
-                    });
+                    return Err(no_grant(location, dataset));
                 }
+            }
+
+            if outputs.is_some() && !source.previous {
+                self.check_declared(&source.location.path, pipeline.sinks_read_by(node.id))?;
             }
         }
         Ok(())
+    }
+
+    /// Checks the declared location of a source whose environment has its own outputs. The engine
+    /// ignores other environments' copies of the `upstream` sinks, and the mount plan hides local
+    /// datasets, but nothing hides the rest of a store.
+    fn check_declared<'p>(
+        &self,
+        location: &str,
+        upstream: impl Iterator<Item = &'p UpstreamSink>,
+    ) -> Result<(), MountError> {
+        let read = LocationPattern::new(location);
+        if read.is_local() {
+            return Ok(());
+        }
+
+        let ignored: Vec<_> = upstream.map(|it| LocationPattern::new(&it.path)).collect();
+        let forbidden = self.iter().find(|(found, dataset)| {
+            !dataset.is_readable && found.overlaps(&read) && !ignored.contains(found)
+        });
+        forbidden.map_or(Ok(()), |(_, it)| Err(no_grant(location.to_owned(), it)))
+    }
+}
+
+pub(crate) fn no_grant(location: String, dataset: &ForeignDataset) -> MountError {
+    MountError::NoReadGrant {
+        location,
+        owner: owner(dataset),
     }
 }
 
@@ -115,6 +140,32 @@ pub(crate) fn path_in_base(location: &DataLocation, base: &BaseEnvironment) -> S
     location.redirected(&base.name, outputs)
 }
 
-pub(crate) fn owner(dataset: &ForeignDataset) -> String {
+fn owner(dataset: &ForeignDataset) -> String {
     format!("`{}` in `{}`", dataset.herd, dataset.environment)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_in_a_store_needs_a_grant_for_all_but_its_upstream_sinks() {
+        let dataset = |location: &str| ForeignDataset {
+            location: location.to_owned(),
+            ..ForeignDataset::default()
+        };
+        let datasets = ["s3://lake/mine/a.csv", "s3://lake/theirs/b.csv"].map(dataset);
+        let foreign = ForeignDatasets::new(&datasets, Path::new("/data"));
+        let upstream = UpstreamSink {
+            scenario: "write".to_owned(),
+            path: "s3://lake/mine/a.csv".to_owned(),
+            alternative_path: None,
+            is_sensitive: false,
+            masked_labels: std::collections::BTreeMap::new(),
+        };
+        let check = |pattern| foreign.check_declared(pattern, std::iter::once(&upstream));
+
+        check("s3://lake/mine/*.csv").unwrap();
+        check("s3://lake/*/*.csv").unwrap_err();
+    }
 }

@@ -163,6 +163,7 @@ pub(super) fn effects_of_files(
     let settings = |environment: &Environment| Environment {
         name: String::new(),
         secrets: BTreeMap::new(),
+        unrelated_writers: Vec::new(),
         ..environment.clone()
     };
 

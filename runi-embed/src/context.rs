@@ -6,6 +6,7 @@ use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
 use runi_io::connector::{Connectors, DeclaredDataset, OutputRedirect};
 use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
+use runi_lang::check::EndpointFacts;
 use runi_lang::workspace::{Environment, SecretSource, Workspace};
 use runi_model::ir::Pipeline;
 use std::collections::BTreeMap;
@@ -134,7 +135,7 @@ pub fn output_redirect(workspace: &Workspace) -> Option<OutputRedirect> {
     }
 
     let sinks = workspace.scenarios().flat_map(|(_, facts)| &facts.sinks);
-    let datasets = sinks.map(|sink| DeclaredDataset::new(sink.path_template()));
-    redirect.datasets = datasets.collect();
+    let paths = sinks.flat_map(EndpointFacts::path_templates);
+    redirect.datasets = paths.map(DeclaredDataset::new).collect();
     Some(redirect)
 }

@@ -17,6 +17,7 @@ use runi_engine::replay::{
     CorrectionError, CorrectionErrorKind, PendingRecord, QuarantineReplay, ReplayOutcome,
 };
 use runi_engine::run::RunOptions;
+use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use runi_model::slice_report::JobReport;
@@ -319,9 +320,16 @@ fn found_outcome(pending: usize) -> String {
 fn replay_command(pipeline: &Pipeline, cluster_flags: Option<&str>) -> String {
     let slug = &pipeline.slug;
     cluster_flags.map_or_else(
-        || format!("runi replay {slug}"),
+        || format!("runi replay {slug}{}", environment_flag(pipeline)),
         |cluster_flags| format!("runi replay {slug} --cluster {cluster_flags}"),
     )
+}
+
+fn environment_flag(pipeline: &Pipeline) -> String {
+    match pipeline.environment.as_str() {
+        DEFAULT_ENVIRONMENT => String::new(),
+        name => format!(" --env {name}"),
+    }
 }
 
 /// Exports the pending records to `file`. In a cluster, they go into `job_report` instead, and the
@@ -372,7 +380,7 @@ fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -
     };
 
     let command = cluster_flags.map_or_else(
-        || format!("runi run {slug}"),
+        || format!("runi run {slug}{}", environment_flag(pipeline)),
         |cluster_flags| format!("runi runs trigger {slug} {cluster_flags}"),
     );
     CommandError::problems(format!("`{slug}` cannot replay records: {why}")).hint(format!(

@@ -158,6 +158,61 @@ fn the_outputs_of_other_days_belong_to_their_environment() {
 }
 
 #[test]
+fn a_path_that_only_another_environment_writes_is_not_an_input() {
+    let write = copy("write", "in/sales.csv", "parts/${stage}.csv");
+    let exact = copy("exact", "parts/test.csv", "exact.csv");
+    let space = layered(&(write + &exact + &copy("all", "parts/*.csv", "all.csv")));
+    let variables = "[vars]\nstage = \"test\"\n\n[env.prod]\nvars = { stage = \"live\" }";
+    space.replace("Runi.toml", "[env.prod]", variables);
+    space.runi(&["run"]).exits(0);
+
+    for reader in ["exact", "all"] {
+        space.runi(&["run", reader, "--env", "prod"]).exits(4);
+    }
+
+    space.write("in/sales.csv", "id,amount\n7,7\n");
+    space.runi(&["run", "+all", "--env", "prod"]).exits(0);
+    assert_eq!(space.text("prod/all.csv"), "id,amount\n7,7\n");
+}
+
+#[test]
+fn a_promotion_does_not_bring_back_erased_rows() {
+    let space = layered(&copy("load", "in/sales.csv", "out/sales.csv"));
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    let step = "  @step(name=Large)\n    @do  keep where amount > 0\n  @sink";
+    space.replace("features/sales.dsl", "  @sink", step);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    space.runi(&erase).exits(0);
+
+    let promote = ["promote", "--env", "alice", "--yes"];
+    let message = space.runi(&promote).exits(1).stderr.clone();
+    assert!(message.contains("before an erasure"), "{message}");
+
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/sales.csv"), "id,amount\n3,20\n");
+}
+
+#[test]
+fn a_replay_hint_names_the_environment() {
+    let quarantine = "  @sink(type=json, path=\"out/bad.jsonl\", on=invalid)\n";
+    let load = copy("load", "in/sales.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=append")
+        .replace(") as sales", ", since=last) as sales");
+    let space = layered(&(load + quarantine));
+    space.write("in/sales.csv", "id,amount\n1,10\n2,x\n");
+    space.runi(&["run", "--env", "prod"]).exits(0);
+
+    let exported = space.runi(&["replay", "load", "--env", "prod", "--export", "bad.jsonl"]);
+
+    let message = &exported.exits(0).stderr;
+    assert!(message.contains("load --env prod --from"), "{message}");
+}
+
+#[test]
 fn the_previous_output_starts_empty_in_each_environment() {
     let space = layered(
         r#"

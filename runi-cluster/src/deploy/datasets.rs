@@ -245,7 +245,7 @@ impl DatasetIndex {
         reader: &HerdId,
         scenario: &DeployedScenario,
     ) -> impl Iterator<Item = &Arc<Dataset>> {
-        let inputs = scenario.inputs.iter();
+        let inputs = scenario.inputs.iter().chain(&scenario.base_inputs);
         inputs.flat_map(move |input| self.overlapping(&self.resolve(reader, input)))
     }
 

@@ -82,6 +82,9 @@ pub(crate) struct DeployedScenario {
     /// The locations that it reads, after the environment's `outputs` setting is applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
+    /// The locations in the environment's bases to which those inputs fall back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub base_inputs: Vec<String>,
     pub outputs: Vec<SinkOutput>,
     /// See [`Pipeline::refreshed_paths`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -308,6 +311,7 @@ impl DeclaredState {
         );
         let outputs = manifest.environments.get(environment);
         let outputs = outputs.and_then(|environment| environment.outputs.clone());
+        let bases = deployed_bases(&manifest, environment);
         let mut followed = followed(pipelines);
         let scenarios = pipelines.iter().enumerate().map(|(index, pipeline)| {
             let writers = graph.upstream(index).iter();
@@ -317,6 +321,7 @@ impl DeclaredState {
                 herd: pipeline.herd_in(artifact.name()),
                 digest: digest(pipeline, manifest.environments.get(environment)),
                 inputs: input_locations(pipeline, &writers, outputs.as_deref()),
+                base_inputs: base_input_locations(pipeline, &bases),
                 outputs: sink_outputs(pipeline, outputs.as_deref()),
                 refreshed_paths: pipeline.refreshed_paths().map(str::to_owned).collect(),
                 part_of: pipeline.part_of.clone(),
@@ -344,8 +349,8 @@ impl DeclaredState {
             workspace: artifact.name().to_owned(),
             environment: environment.to_owned(),
             outputs: outputs.clone(),
-            bases: deployed_bases(&manifest, environment),
             scenarios: scenarios.collect(),
+            bases,
         };
         let catalog =
             catalog_with_code(artifact, &files, environment, outputs.as_deref(), pipelines);
@@ -835,6 +840,19 @@ fn input_locations(
         source.location.redirected(&pipeline.environment, outputs)
     });
     located.collect()
+}
+
+fn base_input_locations(pipeline: &Pipeline, bases: &[DeployedBase]) -> Vec<String> {
+    let mut locations = Vec::new();
+    for (node, source) in pipeline.sources() {
+        if !source.previous && pipeline.sinks_read_by(node.id).next().is_some() {
+            locations.extend(bases.iter().map(|base| {
+                let outputs = base.outputs.as_deref();
+                source.location.redirected(&base.environment, outputs)
+            }));
+        }
+    }
+    locations
 }
 
 fn sink_outputs(pipeline: &Pipeline, outputs: Option<&str>) -> Vec<SinkOutput> {

@@ -132,7 +132,7 @@ impl DatasetChange {
     fn read_without_grant(&self) -> Option<OwnershipConflict> {
         for (name, deployed) in &self.desired.scenarios {
             let herd = self.desired.herd(&deployed.herd);
-            for input in &deployed.inputs {
+            for input in deployed.inputs.iter().chain(&deployed.base_inputs) {
                 let location = self.after.resolve(&herd, input);
                 let read = self.after.overlapping(&location);
 

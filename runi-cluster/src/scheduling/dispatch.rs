@@ -227,7 +227,8 @@ pub(super) fn start_order(
 
 /// The locations that a run reads and writes. `None` if they can differ from the deployed ones.
 fn known_locations<'d>(deployment: &'d Deployment, run: &Run) -> Option<Vec<&'d str>> {
-    let may_fall_back = !deployment.bases.is_empty();
+    // With `outputs`, a source has several possible locations.
+    let may_fall_back = deployment.outputs.is_some();
     if may_fall_back || !run.overrides.is_empty() || run.artifact != deployment.artifact {
         return None;
     }

@@ -2,7 +2,7 @@
 
 use crate::error::EngineError;
 use runi_io::connector::ErasureMatches;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -111,6 +111,30 @@ impl ErasureReport {
     pub fn record(&self, root: &Path) -> Result<(), EngineError> {
         append_record(root, self)
     }
+}
+
+/// When the last erasure in an environment started, in RFC 3339.
+///
+/// # Errors
+/// When the log exists, but cannot be read.
+pub(crate) fn last_erasure(root: &Path, environment: &str) -> Result<Option<String>, EngineError> {
+    #[derive(Deserialize)]
+    struct Record {
+        started_at: String,
+        environment: String,
+    }
+
+    let path = runi_state::readable_path(root, LOG)?;
+    let log = match std::fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        log => log.map_err(EngineError::io("read", &path))?,
+    };
+
+    // A full disk can leave half a line.
+    let lines = log.split(|byte| *byte == b'\n');
+    let records = lines.filter_map(|line| serde_json::from_slice::<Record>(line).ok());
+    let own = records.filter(|record| record.environment == environment);
+    Ok(own.map(|record| record.started_at).max())
 }
 
 /// Durably adds a record to `.runi/erasures.jsonl`.

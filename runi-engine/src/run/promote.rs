@@ -8,6 +8,7 @@ use super::datasets::dataset_spec;
 use super::evidence::batch_evidence;
 use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times, unordered_rows};
+use crate::erase::last_erasure;
 use crate::error::EngineError;
 use crate::labels::{StoredSources, check_sources};
 use crate::quarantine;
@@ -97,6 +98,14 @@ impl Promotion<'_> {
         {
             return Ok(Some(format!(
                 "`{target_env}` has newer rows of `{name}` than `{source_env}`; {remedy}"
+            )));
+        }
+
+        let erased_at = last_erasure(&options.root, target_env)?;
+        if erased_at.is_some_and(|erased_at| erased_at >= self.run.started_at) {
+            return Ok(Some(format!(
+                "`{name}` ran in `{source_env}` before an erasure in `{target_env}`, so its \
+                 outputs may contain erased rows; {remedy}"
             )));
         }
         Ok(None)

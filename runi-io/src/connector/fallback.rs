@@ -203,7 +203,7 @@ fn split_source(
     let environment = &outputs.environment;
     let next = match missed.dataset {
         Some(_) => format!("also run the scenario that writes it with `--env {environment}`"),
-        None => "no scenario writes it, so read it with a source of its own".to_owned(),
+        None => "no scenario writes it, so delete it if it is an old output, or else read it with a source of its own".to_owned(),
     };
     let problem = format!(
         "matches outputs that `{environment}` reads from another location than `{}`, so that file \

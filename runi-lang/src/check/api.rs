@@ -279,6 +279,8 @@ pub struct EndpointFacts {
     pub path: String,
     /// The glob for the files of all days, if a variable with a date is in the path.
     pub(crate) all_days_glob: Option<String>,
+    /// For a sink, its path templates in the [`Environment::unrelated_writers`].
+    pub(crate) unrelated_paths: Vec<String>,
     /// The path with its `${start}` and `${end}`, if it has any.
     pub(crate) template: Option<String>,
     /// See [`UpstreamSink::alternative_path`].
@@ -363,6 +365,7 @@ impl EndpointFacts {
         Self {
             path,
             all_days_glob: None,
+            unrelated_paths: Vec::new(),
             template: None,
             alternative_path: None,
             partition_files: None,
@@ -400,14 +403,19 @@ impl EndpointFacts {
         self.template.as_ref().unwrap_or(&self.path)
     }
 
-    /// The path of a sink on any day and for any interval. Like an interval, a date variable begins
-    /// with its year, so `${start}` stands for it.
+    /// The declared paths of a sink, in this environment and in its
+    /// [`Environment::unrelated_writers`]. `${start}` and `${end}` stand for any date.
     #[must_use]
-    pub fn path_template(&self) -> String {
-        match &self.all_days_glob {
-            Some(glob) => glob.replace('*', "${start}"),
+    pub fn path_templates(&self) -> Vec<String> {
+        let own = match &self.all_days_glob {
+            Some(glob) => super::location::template_of_days(glob),
             None => self.dataset_path().to_owned(),
-        }
+        };
+
+        let mut paths = vec![own];
+        paths.extend_from_slice(&self.unrelated_paths);
+        paths.dedup();
+        paths
     }
 
     /// Describes a sink of `scenario` to its readers.

@@ -246,6 +246,7 @@ fn endpoint_facts(
     let path = any_interval_glob(&location.path);
     Some(EndpointFacts {
         all_days_glob: endpoint.all_days_glob.clone(),
+        unrelated_paths: endpoint.unrelated_paths.clone(),
         template: (path != location.path).then(|| location.path.clone()),
         has_own_nulls: location
             .format

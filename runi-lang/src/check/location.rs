@@ -277,6 +277,12 @@ fn glob_for_all_days(
     .then(|| any_interval_glob(&path))
 }
 
+/// Turns the result of [`glob_for_all_days`] into a path that matches only dates. Like an interval,
+/// a date begins with its year.
+pub(super) fn template_of_days(glob: &str) -> String {
+    glob.replace('*', "${start}")
+}
+
 /// An argument of the tag or of the environment.
 #[derive(Debug, Clone)]
 struct EndpointArgument {
@@ -354,6 +360,8 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) is_stream: bool,
     /// The glob for the files of all days, if a variable with a date is in the path.
     pub(crate) all_days_glob: Option<String>,
+    /// For a sink, its path templates in the [`Environment::unrelated_writers`].
+    pub(crate) unrelated_paths: Vec<String>,
     /// The `table=` argument, such as `silver.trades`.
     pub(crate) table: Option<String>,
     /// Where the path is written.
@@ -393,6 +401,19 @@ pub(crate) fn resolve_endpoint(
     let tag = ctx.span(tag);
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
+
+    let unrelated = ctx.lookup.environment().unrelated_writers.iter();
+    let unrelated_paths = unrelated
+        .filter(|_| kind == EndpointKind::Sink)
+        .filter_map(|other| {
+            let arguments = effective_arguments(other, kind, slug, name, args);
+            let has_interval = ctx.has_interval.get();
+            match glob_for_all_days(&arguments, other, has_interval) {
+                Some(glob) => Some(template_of_days(&glob)),
+                None => effective_path(&arguments, other, &other.vars, has_interval),
+            }
+        })
+        .collect();
 
     let (values, is_valid) = interpolate_arguments(ctx, &written, &tag);
     let is_unbounded = has_unbounded_type(args);
@@ -482,6 +503,7 @@ pub(crate) fn resolve_endpoint(
         is_unbounded,
         is_stream,
         all_days_glob,
+        unrelated_paths,
         table,
         span,
     }

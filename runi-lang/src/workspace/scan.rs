@@ -212,6 +212,8 @@ impl Workspace {
         (environment.plugins, plugins) =
             super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
 
+        environment.unrelated_writers = reading.manifest.unrelated_writers(&environment);
+
         let environment = Arc::new(environment);
         let herds = Arc::clone(&self.settings.herds);
         self.settings = WorkspaceSettings {

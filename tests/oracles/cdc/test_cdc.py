@@ -363,6 +363,7 @@ Scenario: Load
   @sink(type=postgres, connection=shop, table="shop.orders", contract=Row, mode=merge)
 """,
     )
+    sql("create schema dev_shop")
     workspace.run("run", "load")
     sql("alter table dev_shop.orders replica identity full")
     sql("alter publication runi add table dev_shop.orders")

@@ -373,10 +373,10 @@ fn a_run_reads_the_outputs_of_its_base_only_with_a_grant() {
 
     // Without its input, `dev` cannot build its own copy.
     std::fs::remove_file(teams.path("finance/in/rows.csv")).unwrap();
-    cluster.rejects(root, &["apply", "--wait"], "in/rows.csv");
-    cluster.rejects(root, &["runs", "trigger", "peek", "--wait"], "new/pay.csv");
+    cluster.rejects(root, &["apply"], "belongs to the herd `finance` in `prod`");
 
     teams.grant("\"finance@dev\" = [\"*\"]");
+    cluster.rejects(root, &["apply", "--wait"], "in/rows.csv");
     cluster.text(root, &["runs", "trigger", "peek", "--wait"]);
     wait_for_file(Path::new(&teams.path("finance/dev/new/peek.csv")), ROWS);
 }

@@ -144,6 +144,23 @@ impl WorkspaceManifest {
         bases.take(self.environments.len()).collect()
     }
 
+    /// See [`Environment::unrelated_writers`].
+    pub(super) fn unrelated_writers(&self, environment: &Environment) -> Vec<Environment> {
+        let writes_declared = |it: &&Environment| it.outputs.is_none();
+        let mut related = self
+            .fallback_bases(environment)
+            .into_iter()
+            .chain([environment]);
+        if related.any(|it| writes_declared(&it)) {
+            return Vec::new();
+        }
+        self.environments
+            .values()
+            .filter(writes_declared)
+            .cloned()
+            .collect()
+    }
+
     /// Applies the lint levels to a diagnostic. `None` when it is allowed.
     #[must_use]
     pub fn apply_lint(&self, diagnostic: &Diagnostic) -> Option<Diagnostic> {
@@ -209,6 +226,10 @@ pub struct Environment {
     /// has them, because it has read their files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<InstalledPlugin>,
+    /// The environments that write to declared locations, if this one must not read what they write.
+    /// Only [`Workspace::environment`](super::Workspace::environment) has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrelated_writers: Vec<Environment>,
 }
 
 /// Arguments that replace those of a tag, or are added to them.
@@ -256,6 +277,7 @@ impl Environment {
             mask_key: DEFAULT_MASK_KEY.to_owned(),
             encryption_key: DEFAULT_ENCRYPTION_KEY.to_owned(),
             plugins: Vec::new(),
+            unrelated_writers: Vec::new(),
         }
     }
 
