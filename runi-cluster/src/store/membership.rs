@@ -188,11 +188,11 @@ fn address_of(configuration: &Configuration, id: u64) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Transaction;
-    use super::super::tests::runtime;
-    use super::super::tls::tests::identity;
-    use super::super::tls::{CertificateAuthority, NodeRole};
     use super::*;
+    use crate::store::Transaction;
+    use crate::store::tests::runtime;
+    use crate::store::tls::tests::identity;
+    use crate::store::tls::{CertificateAuthority, NodeRole};
     use futures::FutureExt;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use hyper_util::server::conn::auto;
