@@ -402,19 +402,6 @@ pub(crate) fn resolve_endpoint(
     let all_days_glob =
         glob_for_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
-    let unrelated = ctx.lookup.environment().unrelated_writers.iter();
-    let unrelated_paths = unrelated
-        .filter(|_| kind == EndpointKind::Sink)
-        .filter_map(|other| {
-            let arguments = effective_arguments(other, kind, slug, name, args);
-            let has_interval = ctx.has_interval.get();
-            match glob_for_all_days(&arguments, other, has_interval) {
-                Some(glob) => Some(template_of_days(&glob)),
-                None => effective_path(&arguments, other, &other.vars, has_interval),
-            }
-        })
-        .collect();
-
     let (values, is_valid) = interpolate_arguments(ctx, &written, &tag);
     let is_unbounded = has_unbounded_type(args);
 
@@ -503,10 +490,33 @@ pub(crate) fn resolve_endpoint(
         is_unbounded,
         is_stream,
         all_days_glob,
-        unrelated_paths,
+        unrelated_paths: match kind {
+            EndpointKind::Sink => unrelated_sink_paths(ctx, slug, name, args),
+            EndpointKind::Source => Vec::new(),
+        },
         table,
         span,
     }
+}
+
+/// A sink's path templates in the [`Environment::unrelated_writers`].
+fn unrelated_sink_paths(
+    ctx: &CheckContext<'_>,
+    slug: &str,
+    name: &str,
+    args: &TagArgs,
+) -> Vec<String> {
+    let has_interval = ctx.has_interval.get();
+    let path_in = |other: &Environment| {
+        let arguments = effective_arguments(other, EndpointKind::Sink, slug, name, args);
+        match glob_for_all_days(&arguments, other, has_interval) {
+            Some(glob) => Some(template_of_days(&glob)),
+            None => effective_path(&arguments, other, &other.vars, has_interval),
+        }
+    };
+
+    let others = &ctx.lookup.environment().unrelated_writers;
+    others.iter().filter_map(path_in).collect()
 }
 
 /// Replaces the variables in the arguments. Also returns whether all of them are defined.
