@@ -10,6 +10,7 @@ use super::labeled::{
 };
 use super::labels::accepts;
 use super::masked_again::masked_by_others;
+use super::nested_outputs::nested_outputs;
 use super::reader_columns::ReaderColumns;
 use super::rows_between::chosen_rows;
 use super::shared_keys::shared_mask_keys;
@@ -65,6 +66,7 @@ pub fn check_across_scenarios(
     shared_retractions(scenarios, &sinks, &mut found);
     check_writes_into_data(scenarios, links, &mut found);
     goldens_into_inputs(scenarios, links, &mut found);
+    found.extend(nested_outputs(scenarios, links));
 
     let labeled_sinks = LabeledSinks::new(scenarios, links);
     let labeled_sources = LabeledSources::new(scenarios, links);

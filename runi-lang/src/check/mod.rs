@@ -47,6 +47,7 @@
 //! labeled           labeled data that other scenarios may read
 //! computed          what a scenario reveals about sensitive columns computed upstream
 //! rows_between      rows that another scenario selected by sensitive values
+//! nested_outputs    sources that also match the `outputs` of an environment
 //! shared_keys       herds that mask with the same key
 //! paths             the paths of a scenario, without checking it
 //! views             the columns of each source and step, for editors
@@ -88,6 +89,7 @@ mod literal;
 pub(crate) mod location;
 mod masked_again;
 mod materialized;
+mod nested_outputs;
 mod origins;
 mod paths;
 mod policy;

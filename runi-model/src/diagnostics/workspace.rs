@@ -30,6 +30,8 @@ codes! {
     /// A file with a Runi extension, in a directory that is not scanned.
     MISPLACED_FILE = "W0618", "misplaced-file", Warning;
     PACKAGE_NOT_FETCHED = "W0619", "package-not-fetched", Warning;
+    /// A directory or a glob that also matches files in the `outputs` of an environment.
+    SOURCE_INCLUDES_OUTPUTS = "E0620", "source-includes-outputs", Error;
 }
 
 /// Builds [`INVALID_TOML`]. `reason` comes from the TOML parser.
@@ -290,6 +292,18 @@ pub fn state_is_no_source(span: DiagnosticSpan, path: &str) -> Diagnostic {
         "write the rows with a `@sink`, such as one with `on=invalid` for quarantined \
              rows, and read its file",
     )
+}
+
+/// Builds [`SOURCE_INCLUDES_OUTPUTS`].
+#[must_use]
+pub fn source_includes_outputs(span: DiagnosticSpan, path: &str, outputs: &str) -> Diagnostic {
+    Diagnostic::new(
+        &SOURCE_INCLUDES_OUTPUTS,
+        span,
+        format!("`{path}` can also match the outputs of an environment in `{outputs}`"),
+    )
+    .with_label("would read them as inputs, in every environment")
+    .with_help("narrow the path, or move the environment's `outputs` in `Runi.toml` out of it")
 }
 
 /// Builds [`STALE_LOCK`]. `reason` is a clause.
