@@ -145,6 +145,36 @@ fn a_pattern_fails_instead_of_leaving_out_the_files_of_another_location() {
 }
 
 #[test]
+fn a_source_must_not_descend_into_the_outputs_of_an_environment() {
+    for (input, outputs, is_rejected) in [
+        ("in/**/*.csv", "in/dev", true),
+        ("in/", "in/dev", true),
+        ("in/*/*/*.csv", "in/dev", true),
+        ("in/*", "in/dev", false),
+        ("in/[a-z]*.csv", "in/dev", false),
+        ("{in,other}/*.csv", "dev", false),
+        ("in/**/*.csv", "in/_dev", false),
+        ("in/", "in/_dev", false),
+        ("in/**/*.csv", "inbox", false),
+    ] {
+        let space = space();
+        space.replace("Runi.toml", "dev/alice", outputs);
+        let load = copy("load", input, "out/all.csv");
+        space.write("features/sales.dsl", format!("Feature: Sales\n{load}"));
+        space.write(&format!("{outputs}/out/all.csv"), "id,amount\n9,9\n");
+
+        let run = space.runi(&["run", "--env", "prod"]);
+
+        if is_rejected {
+            run.exits(1).stderr_has(&["E0620"]);
+        } else {
+            run.exits(0);
+            assert_eq!(space.text("out/all.csv"), space.text("in/sales.csv"));
+        }
+    }
+}
+
+#[test]
 fn the_outputs_of_other_days_belong_to_their_environment() {
     let daily = copy("daily", "in/sales.csv", "out/${day}.csv");
     let space = layered(&(daily + &copy("first", "out/2026-01-04.csv", "first.csv")));
@@ -197,8 +227,52 @@ fn a_promotion_does_not_bring_back_erased_rows() {
 }
 
 #[test]
+fn erased_rows_are_not_promoted_through_an_upstream_copy() {
+    let clean = copy("clean", "in/sales.csv", "out/clean.csv");
+    let space = layered(&(clean + &copy("report", "out/clean.csv", "out/report.csv")));
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    let sink = "  @sink(type=csv, path=\"out/report.csv\"";
+    let step = format!("  @step(name=Large)\n    @do  keep where amount > 0\n{sink}");
+    space.replace("features/sales.dsl", sink, &step);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    space.runi(&erase).exits(0);
+    let rerun = |target| space.runi(&["run", target, "--env", "alice", "--force"]);
+    rerun("report").exits(0);
+
+    let promote = ["promote", "--env", "alice", "--yes"];
+    let rejected = space.runi(&promote).exits(1);
+    rejected.stderr_has(&["before an erasure", "+report"]);
+
+    rerun("+report").exits(0);
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n3,20\n");
+}
+
+#[test]
+fn erased_rows_are_not_promoted_through_an_intermediate_environment() {
+    let space = layered(&copy("load", "in/sales.csv", "out/sales.csv"));
+    let bob = "[env.bob]\nbase = \"alice\"\noutputs = \"dev/bob\"\n\n[env.alice]";
+    space.replace("Runi.toml", "[env.alice]", bob);
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    let step = "  @step(name=Large)\n    @do  keep where amount > 0\n  @sink";
+    space.replace("features/sales.dsl", "  @sink", step);
+    space.runi(&["run", "--env", "bob"]).exits(0);
+
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    space.runi(&erase).exits(0);
+    space.runi(&["promote", "--env", "bob", "--yes"]).exits(0);
+
+    let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
+    rejected.stderr_has(&["before an erasure"]);
+}
+
+#[test]
 fn a_replay_hint_names_the_environment() {
-    let quarantine = "  @sink(type=json, path=\"out/bad.jsonl\", on=invalid)\n";
+    let quarantine = "  @sink(type=delta, mode=append, path=\"out/bad\", on=invalid)\n";
     let load = copy("load", "in/sales.csv", "out/sales")
         .replace("@sink(type=csv", "@sink(type=delta, mode=append")
         .replace(") as sales", ", since=last) as sales");

@@ -113,14 +113,15 @@ impl ErasureReport {
     }
 }
 
-/// When the last erasure in an environment started, in RFC 3339.
+/// When the last erasure in an environment ended, in RFC 3339. For a killed one, when it began to
+/// delete.
 ///
 /// # Errors
 /// When the log exists, but cannot be read.
 pub(crate) fn last_erasure(root: &Path, environment: &str) -> Result<Option<String>, EngineError> {
     #[derive(Deserialize)]
     struct Record {
-        started_at: String,
+        recorded_at: String,
         environment: String,
     }
 
@@ -134,14 +135,25 @@ pub(crate) fn last_erasure(root: &Path, environment: &str) -> Result<Option<Stri
     let lines = log.split(|byte| *byte == b'\n');
     let records = lines.filter_map(|line| serde_json::from_slice::<Record>(line).ok());
     let own = records.filter(|record| record.environment == environment);
-    Ok(own.map(|record| record.started_at).max())
+    Ok(own.map(|record| record.recorded_at).max())
 }
 
 /// Durably adds a record to `.runi/erasures.jsonl`.
 pub(super) fn append_record(root: &Path, record: &impl Serialize) -> Result<(), EngineError> {
+    #[derive(Serialize)]
+    struct Line<T> {
+        #[serde(flatten)]
+        record: T,
+        recorded_at: String,
+    }
+
     let path = runi_state::writable_path(root, LOG)?;
+    let line = Line {
+        record,
+        recorded_at: runi_io::run_log::rfc3339(chrono::Utc::now()),
+    };
     let line =
-        serde_json::to_string(record).map_err(EngineError::context("cannot record the erasure"))?;
+        serde_json::to_string(&line).map_err(EngineError::context("cannot record the erasure"))?;
     append_line(&path, line).map_err(EngineError::io("write", &path))
 }
 

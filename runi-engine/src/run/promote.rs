@@ -36,6 +36,9 @@ pub struct Promotion<'a> {
     pub pipeline: Pipeline,
     /// The run that wrote the outputs.
     pub run: &'a RunRecord,
+    /// When the oldest run that contributed to these rows started, in RFC 3339. That may be an
+    /// upstream run, or the original of a promoted one.
+    pub computed_at: &'a str,
     /// The scenario's latest run in the target environment.
     pub current: Option<&'a RunRecord>,
     /// The redirect under which `run` wrote its outputs.
@@ -102,10 +105,11 @@ impl Promotion<'_> {
         }
 
         let erased_at = last_erasure(&options.root, target_env)?;
-        if erased_at.is_some_and(|erased_at| erased_at >= self.run.started_at) {
+        if erased_at.is_some_and(|erased_at| erased_at.as_str() >= self.computed_at) {
             return Ok(Some(format!(
-                "`{name}` ran in `{source_env}` before an erasure in `{target_env}`, so its \
-                 outputs may contain erased rows; {remedy}"
+                "`{name}` or its upstream ran in `{source_env}` before an erasure in \
+                 `{target_env}`, so its outputs may contain erased rows; run them again: \
+                 `runi run +{name} --env {source_env}{during} --force`"
             )));
         }
         Ok(None)

@@ -8,7 +8,7 @@ use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What to promote, and from where.
 #[derive(Debug)]
@@ -140,11 +140,21 @@ impl<'a> PromotionRequest<'a> {
         let mut promotions = Vec::new();
         let mut conflicts = Vec::new();
         let mut newer_in_target = BTreeSet::new();
+        let mut oldest_runs: BTreeMap<usize, &'a str> = BTreeMap::new();
         for (index, pipeline) in pipelines.iter().enumerate() {
             let Some(run) = last_successful_run(self.records, pipeline, source_environment) else {
                 continue;
             };
             let current = last_successful_run(self.records, pipeline, &pipeline.environment);
+
+            let upstream = graph.upstream(index).iter();
+            let computed_at = upstream
+                .filter_map(|upstream| oldest_runs.get(upstream).copied())
+                .fold(
+                    original_run(self.records, run).started_at.as_str(),
+                    Ord::min,
+                );
+            oldest_runs.insert(index, computed_at);
 
             if let Some(current) = current
                 && is_up_to_date(current, run)
@@ -172,6 +182,7 @@ impl<'a> PromotionRequest<'a> {
             promotions.push(Promotion {
                 pipeline: pipeline.clone(),
                 run,
+                computed_at,
                 current,
                 redirect: self.source,
             });
@@ -221,6 +232,18 @@ fn last_successful_run<'a>(
             && record.status == RunStatus::Succeeded
             && !record.outputs.is_empty()
     })
+}
+
+/// The run that computed the rows of `run`, before any promotions.
+fn original_run<'a>(records: &'a [RunRecord], run: &'a RunRecord) -> &'a RunRecord {
+    let mut original = run;
+    // A promotion is logged after the run that it copies.
+    for record in records.iter().rev() {
+        if original.promoted.as_ref() == Some(&record.run_id) {
+            original = record;
+        }
+    }
+    original
 }
 
 /// Whether the target's `current` run has the same batch as `candidate`, or newer rows from the
