@@ -271,6 +271,29 @@ fn erased_rows_are_not_promoted_through_an_intermediate_environment() {
 }
 
 #[test]
+fn erased_rows_are_not_promoted_from_an_incremental_upstream_table() {
+    let load = copy("load", "in/*.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=append")
+        .replace(") as sales", ", since=last) as sales");
+    let report = copy("report", "out/sales", "out/report.csv")
+        .replace("@source(type=csv", "@source(type=delta");
+    let space = layered(&(load + &report));
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    std::fs::remove_file(space.path("in/sales.csv")).unwrap();
+    space.write("in/later.csv", "id,amount\n4,40\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    space.runi(&erase).exits(0);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+
+    let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
+    rejected.stderr_has(&["before an erasure"]);
+    assert!(!space.exists("prod/out/report.csv"));
+}
+
+#[test]
 fn a_replay_hint_names_the_environment() {
     let quarantine = "  @sink(type=delta, mode=append, path=\"out/bad\", on=invalid)\n";
     let load = copy("load", "in/sales.csv", "out/sales")

@@ -109,7 +109,8 @@ impl Promotion<'_> {
             return Ok(Some(format!(
                 "`{name}` or its upstream ran in `{source_env}` before an erasure in \
                  `{target_env}`, so its outputs may contain erased rows; run them again: \
-                 `runi run +{name} --env {source_env}{during} --force`"
+                 `runi run +{name} --env {source_env}{during} --force`, or, if an upstream \
+                 table is incremental, run `{name}` in `{target_env}` instead"
             )));
         }
         Ok(None)

@@ -147,13 +147,11 @@ impl<'a> PromotionRequest<'a> {
             };
             let current = last_successful_run(self.records, pipeline, &pipeline.environment);
 
+            let oldest = oldest_contributing_run(self.records, pipeline, run);
             let upstream = graph.upstream(index).iter();
             let computed_at = upstream
                 .filter_map(|upstream| oldest_runs.get(upstream).copied())
-                .fold(
-                    original_run(self.records, run).started_at.as_str(),
-                    Ord::min,
-                );
+                .fold(oldest.started_at.as_str(), Ord::min);
             oldest_runs.insert(index, computed_at);
 
             if let Some(current) = current
@@ -232,6 +230,24 @@ fn last_successful_run<'a>(
             && record.status == RunStatus::Succeeded
             && !record.outputs.is_empty()
     })
+}
+
+/// The oldest run of `pipeline` whose rows its outputs may still contain after the `last` one.
+fn oldest_contributing_run<'a>(
+    records: &'a [RunRecord],
+    pipeline: &Pipeline,
+    last: &'a RunRecord,
+) -> &'a RunRecord {
+    if !pipeline.sinks.iter().any(|sink| sink.mode.is_incremental()) {
+        return original_run(records, last);
+    }
+
+    let first = records.iter().find(|record| {
+        record.slug == last.slug
+            && record.environment == last.environment
+            && !record.outputs.is_empty()
+    });
+    first.unwrap_or(last)
 }
 
 /// The run that computed the rows of `run`, before any promotions.
