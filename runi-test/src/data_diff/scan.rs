@@ -68,14 +68,7 @@ impl ColumnValues {
 
     /// A copy of the selected rows, which does not keep the others in memory.
     pub(super) fn filter(&self, selected: &BooleanArray) -> Result<Self, ArrowError> {
-        let copy = |column: &ArrayRef| -> Result<ArrayRef, ArrowError> {
-            let values = filter(column, selected)?;
-            Ok(match values.as_string_view_opt() {
-                Some(texts) => Arc::new(texts.gc()),
-                None => values,
-            })
-        };
-
+        let copy = |column: &ArrayRef| filter(column, selected).map(compact);
         Ok(Self {
             columns: self.columns.iter().map(copy).collect::<Result<_, _>>()?,
             rows: selected.true_count(),
@@ -89,6 +82,14 @@ impl ColumnValues {
             None => column.get_array_memory_size(),
         };
         self.columns.iter().map(size).sum()
+    }
+}
+
+/// Copies the strings of a column into a single buffer.
+pub(super) fn compact(column: ArrayRef) -> ArrayRef {
+    match column.as_string_view_opt() {
+        Some(texts) => Arc::new(texts.gc()),
+        None => column,
     }
 }
 

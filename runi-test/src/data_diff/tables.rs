@@ -7,7 +7,7 @@
 
 use super::columns::SharedColumn;
 use super::matching::RowMatcher;
-use super::scan::{ColumnValues, TableScan, failed, into_inner, lock};
+use super::scan::{ColumnValues, TableScan, compact, failed, into_inner, lock};
 use crate::golden::key_of;
 use crate::view::sensitive_outputs;
 use ahash::{HashMap, HashSet, RandomState};
@@ -295,7 +295,8 @@ fn collect(
         let empty = new_empty_array(&column.ty);
         let arrays = parts.iter().filter_map(|part| part.columns.get(position));
         let arrays: Vec<_> = arrays.chain([&empty]).map(AsRef::as_ref).collect();
-        concat(&arrays)
+        // Otherwise, slicing a cell would clone one buffer handle for each batch of the table.
+        concat(&arrays).map(compact)
     };
     let columns: Result<Vec<ArrayRef>, _> = scan.columns.iter().enumerate().map(join).collect();
     Ok(ColumnValues {
