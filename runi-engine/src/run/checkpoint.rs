@@ -40,7 +40,8 @@ use runi_model::record::{BatchRecord, RunRecord};
 use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
+use std::io::{self, BufWriter, Read as _};
+use std::sync::Arc;
 
 /// The number of skipped copies that the notices of one run name. The others are counted.
 const MAX_NAMED_COPIES: usize = 20;
@@ -139,7 +140,10 @@ impl RunCheckpoint {
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
-        zstd::bulk::compress(&serde_json::to_vec(self)?, 1)
+        // The text of 100,000 files has 30 MB, so it is compressed while it is written.
+        let mut text = BufWriter::with_capacity(1 << 17, zstd::Encoder::new(Vec::new(), 1)?);
+        serde_json::to_writer(&mut text, self)?;
+        text.into_inner()?.finish()
     }
 }
 
@@ -296,9 +300,10 @@ impl ResumePoint {
         let replaced = ahead
             .iter()
             .filter(|ahead| ahead.needs_all_rows)
-            .flat_map(|ahead| ahead.batch.added.files.clone())
+            .flat_map(|ahead| ReadFiles::clone(&ahead.batch.added.files))
             .collect();
         let ReadInputs { files, sources } = read;
+        let files = Arc::unwrap_or_clone(files);
         let privacy = SourcePrivacy::new(pipeline);
         let mut read = ReadBefore::new(files, replaced, privacy, &options.root);
         read.versions = sources
@@ -726,7 +731,7 @@ impl ResumePoint {
             let stamp = self
                 .read
                 .stamp(input, milliseconds(context.evaluation.clock.0));
-            added.files.insert(self.read.name(input), stamp);
+            Arc::make_mut(&mut added.files).insert(self.read.name(input), stamp);
         }
 
         for path in self.read.skipped_files() {
@@ -767,8 +772,8 @@ fn discarded_progress(datasets: &Datasets) -> (ReadFiles, u64) {
 
         batches = checkpoint.number.saturating_add(1).max(batches);
         if discarded.has_rows {
-            files.extend(checkpoint.before.files);
-            add_files(&mut files, checkpoint.added.files);
+            files.extend(Arc::unwrap_or_clone(checkpoint.before.files));
+            add_files(&mut files, Arc::unwrap_or_clone(checkpoint.added.files));
         }
     }
     (files, batches)

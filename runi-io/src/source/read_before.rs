@@ -209,7 +209,7 @@ pub struct ReadBefore {
     pub ordered_sinks: BTreeMap<String, OrderedSinks>,
     /// The number of sinks that already have some of the changes after [`Self::versions`].
     pub sinks_ahead: usize,
-    files: ReadFiles,
+    files: Arc<ReadFiles>,
     privacy: SourcePrivacy,
     /// The workspace.
     root: PathBuf,
@@ -359,7 +359,7 @@ impl Content {
 impl ReadBefore {
     pub fn new(files: ReadFiles, replaced: ReadFiles, privacy: SourcePrivacy, root: &Path) -> Self {
         Self {
-            files,
+            files: Arc::new(files),
             privacy,
             root: root.to_owned(),
             replaced: Mutex::new(replaced),
@@ -693,12 +693,15 @@ impl ReadBefore {
 
     /// The files read so far, under their current names. Confirmed ones are restamped to `now`, so
     /// that later runs need not compare their content again.
-    pub fn confirmed_at(&self, now: u64) -> ReadFiles {
-        let mut files = self.files.clone();
-        lock(&self.renames).apply(&mut files);
+    pub fn confirmed_at(&self, now: u64) -> Arc<ReadFiles> {
+        // Most runs change none of the stamps, and need no copy of them.
+        let mut files = Arc::clone(&self.files);
+        if self.has_renames() {
+            lock(&self.renames).apply(Arc::make_mut(&mut files));
+        }
 
         for (path, name) in lock(&self.confirmed).iter() {
-            if let Some(stamp) = files.get_mut(name) {
+            if let Some(stamp) = Arc::make_mut(&mut files).get_mut(name) {
                 stamp.at = now;
                 stamp.set_identities(self.identities_of(path));
             }
@@ -706,7 +709,8 @@ impl ReadBefore {
 
         // A label may have been added since the files were read.
         if self.privacy.has_any_sensitive() {
-            files.values_mut().for_each(FileStamp::forget_first_record);
+            let stamps = Arc::make_mut(&mut files).values_mut();
+            stamps.for_each(FileStamp::forget_first_record);
         }
         files
     }
@@ -831,7 +835,7 @@ impl ReadBefore {
             .filter_map(|entry| Some((identity(spec, &entry.0)?, (entry, Vec::new()))))
             .collect();
 
-        for (name, stamp) in &self.files {
+        for (name, stamp) in self.files.iter() {
             for identity in stamp.identities() {
                 if let Some((_, stamps)) = found.get_mut(&identity) {
                     stamps.push((name.as_str(), stamp));

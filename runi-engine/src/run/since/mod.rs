@@ -40,12 +40,13 @@ use runi_io::source::{ReadFiles, add_files};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode, WriteMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What one or more runs have read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ReadInputs {
     /// The files of all sources with `since=last`.
-    pub(super) files: ReadFiles,
+    pub(super) files: Arc<ReadFiles>,
     /// By view name.
     pub(super) sources: BTreeMap<String, SourceCheckpoint>,
 }
@@ -53,7 +54,8 @@ pub(super) struct ReadInputs {
 impl ReadInputs {
     /// Adds what a later run has read.
     pub(super) fn extend(&mut self, later: Self) {
-        add_files(&mut self.files, later.files);
+        let added = Arc::unwrap_or_clone(later.files);
+        add_files(Arc::make_mut(&mut self.files), added);
         self.sources.extend(later.sources);
     }
 }
