@@ -11,8 +11,8 @@ use runi_io::connector::{
     Connector, OutputRedirect, STATE_DIRECTORY, StateStore, StateTarget, StoredState,
 };
 use runi_io::dataset::{
-    DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
-    RowIntegrity, StoredColumn, ValidationRecord, WriterState,
+    DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, OldestRuns,
+    Resolution, RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{ListedPath, check_inside, display_path, list_paths};
 use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
@@ -115,6 +115,17 @@ pub(crate) struct StoredSources {
     pub(crate) validations: BTreeMap<String, ValidationRecord>,
     /// By source.
     pub(crate) incomplete_columns: BTreeMap<String, Vec<IncompleteColumn>>,
+}
+
+impl StoredSources {
+    /// The oldest runs that the rows of any source derive from.
+    pub(crate) fn oldest_runs(&self) -> OldestRuns {
+        let mut runs = OldestRuns::default();
+        for state in self.states.values().flatten() {
+            runs.merge(&state.oldest_runs());
+        }
+        runs
+    }
 }
 
 /// A column that is null in the rows that a dataset had before it was added.

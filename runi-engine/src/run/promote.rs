@@ -12,11 +12,11 @@ use crate::erase::last_erasure;
 use crate::error::EngineError;
 use crate::labels::{StoredSources, check_sources};
 use crate::quarantine;
-use crate::status::InputVersions;
+use crate::status::{InputVersions, find_dataset_in};
 use chrono::{DateTime, Utc};
 use runi_io::commit::PendingRunRecord;
-use runi_io::connector::{OutputRedirect, contract_of};
-use runi_io::dataset::BatchEvidence;
+use runi_io::connector::{Connectors, OutputRedirect, contract_of};
+use runi_io::dataset::{BatchEvidence, DatasetSpec, OldestRuns};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
@@ -36,9 +36,6 @@ pub struct Promotion<'a> {
     pub pipeline: Pipeline,
     /// The run that wrote the outputs.
     pub run: &'a RunRecord,
-    /// When the oldest run that contributed to these rows started, in RFC 3339. That may be an
-    /// upstream run, or the original of a promoted one.
-    pub computed_at: &'a str,
     /// The scenario's latest run in the target environment.
     pub current: Option<&'a RunRecord>,
     /// The redirect under which `run` wrote its outputs.
@@ -104,25 +101,82 @@ impl Promotion<'_> {
             )));
         }
 
-        let erased_at = last_erasure(&options.root, target_env)?;
-        if erased_at.is_some_and(|erased_at| erased_at.as_str() >= self.computed_at) {
+        if self.may_have_erased_rows(options)? {
             return Ok(Some(format!(
                 "`{name}` or its upstream ran in `{source_env}` before an erasure in \
-                 `{target_env}`, so its outputs may contain erased rows; run them again: \
-                 `runi run +{name} --env {source_env}{during} --force`, or, if an upstream \
-                 table is incremental, run `{name}` in `{target_env}` instead"
+                 `{target_env}`, so its outputs may contain erased rows; run `{name}` in \
+                 `{target_env}`, or recompute them: \
+                 `runi run +{name} --env {source_env} --full-refresh`"
             )));
         }
         Ok(None)
     }
 
+    /// Whether an output derives from a run before the last erasure in the target environment.
+    fn may_have_erased_rows(&self, options: &RunOptions) -> Result<bool, EngineError> {
+        let target = &self.pipeline.environment;
+        let Some(erased_at) = last_erasure(&options.root, target)? else {
+            return Ok(false);
+        };
+
+        let mut runs = OldestRuns::default();
+        for sink in &self.pipeline.sinks {
+            runs.merge(&self.oldest_runs(sink, options)?);
+        }
+
+        // A run in the target would read the outputs of the target and its bases as well.
+        let mut imported = runs
+            .iter()
+            .filter(|(name, _)| name != target && !is_base_of_target(name, options));
+        Ok(imported.any(|(_, started_at)| started_at <= erased_at.as_str()))
+    }
+
+    /// The oldest runs that an output in the source environment derives from.
+    fn oldest_runs(
+        &self,
+        sink: &SinkNode,
+        options: &RunOptions,
+    ) -> Result<OldestRuns, EngineError> {
+        let connectors = self.source_connectors(options);
+        let dataset = find_dataset_in(&sink.dataset_location(), &connectors, &options.root)?;
+        let state = dataset.and_then(|dataset| dataset.state);
+
+        let mut runs = state.map(|state| state.oldest_runs()).unwrap_or_default();
+        runs.add(&self.redirect.environment, &self.run.started_at);
+        Ok(runs)
+    }
+
+    /// The [`Self::oldest_runs`] of the promoted output. They now count as runs of the target, whose
+    /// later erasures reach the rows.
+    fn promoted_runs(
+        &self,
+        sink: &SinkNode,
+        options: &RunOptions,
+    ) -> Result<OldestRuns, EngineError> {
+        let mut promoted = OldestRuns::default();
+        let Some(target) = options.connectors.outputs() else {
+            return Ok(promoted);
+        };
+
+        for (name, started_at) in self.oldest_runs(sink, options)?.iter() {
+            if is_base_of_target(name, options) {
+                promoted.add(name, started_at);
+            } else {
+                promoted.add(&target.environment, started_at);
+            }
+        }
+        Ok(promoted)
+    }
+
+    fn source_connectors(&self, options: &RunOptions) -> Connectors {
+        let connectors = options.connectors.clone();
+        connectors.with_outputs(self.redirect.clone())
+    }
+
     /// The states of the sources in the environment of the run.
     fn sources(&self, options: &RunOptions) -> Result<StoredSources, EngineError> {
         let source_options = RunOptions {
-            connectors: options
-                .connectors
-                .clone()
-                .with_outputs(self.redirect.clone()),
+            connectors: self.source_connectors(options),
             ..options.clone()
         };
         check_sources(&self.pipeline, &source_options)
@@ -264,7 +318,10 @@ impl Promotion<'_> {
             .get(&location)?
             .read(&written, &ReadOptions::default())?;
         let spec = SinkSpec {
-            dataset: dataset_spec(&self.pipeline, sink, options),
+            dataset: DatasetSpec {
+                oldest_runs: self.promoted_runs(sink, options)?,
+                ..dataset_spec(&self.pipeline, sink, options)
+            },
             ..SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
         }
         .with_query_engine(Arc::new(DataFusionSinkQueries));
@@ -309,4 +366,14 @@ impl Promotion<'_> {
 
         Ok(target.finish()?)
     }
+}
+
+/// `options` are those of the target environment.
+fn is_base_of_target(environment: &str, options: &RunOptions) -> bool {
+    let mut bases = options
+        .connectors
+        .outputs()
+        .into_iter()
+        .flat_map(|it| &it.bases);
+    bases.any(|base| base.environment == environment)
 }

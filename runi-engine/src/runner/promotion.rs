@@ -8,7 +8,7 @@ use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// What to promote, and from where.
 #[derive(Debug)]
@@ -140,19 +140,11 @@ impl<'a> PromotionRequest<'a> {
         let mut promotions = Vec::new();
         let mut conflicts = Vec::new();
         let mut newer_in_target = BTreeSet::new();
-        let mut oldest_runs: BTreeMap<usize, &'a str> = BTreeMap::new();
         for (index, pipeline) in pipelines.iter().enumerate() {
             let Some(run) = last_successful_run(self.records, pipeline, source_environment) else {
                 continue;
             };
             let current = last_successful_run(self.records, pipeline, &pipeline.environment);
-
-            let oldest = oldest_contributing_run(self.records, pipeline, run);
-            let upstream = graph.upstream(index).iter();
-            let computed_at = upstream
-                .filter_map(|upstream| oldest_runs.get(upstream).copied())
-                .fold(oldest.started_at.as_str(), Ord::min);
-            oldest_runs.insert(index, computed_at);
 
             if let Some(current) = current
                 && is_up_to_date(current, run)
@@ -180,7 +172,6 @@ impl<'a> PromotionRequest<'a> {
             promotions.push(Promotion {
                 pipeline: pipeline.clone(),
                 run,
-                computed_at,
                 current,
                 redirect: self.source,
             });
@@ -230,36 +221,6 @@ fn last_successful_run<'a>(
             && record.status == RunStatus::Succeeded
             && !record.outputs.is_empty()
     })
-}
-
-/// The oldest run of `pipeline` whose rows its outputs may still contain after the `last` one.
-fn oldest_contributing_run<'a>(
-    records: &'a [RunRecord],
-    pipeline: &Pipeline,
-    last: &'a RunRecord,
-) -> &'a RunRecord {
-    if !pipeline.sinks.iter().any(|sink| sink.mode.is_incremental()) {
-        return original_run(records, last);
-    }
-
-    let first = records.iter().find(|record| {
-        record.slug == last.slug
-            && record.environment == last.environment
-            && !record.outputs.is_empty()
-    });
-    first.unwrap_or(last)
-}
-
-/// The run that computed the rows of `run`, before any promotions.
-fn original_run<'a>(records: &'a [RunRecord], run: &'a RunRecord) -> &'a RunRecord {
-    let mut original = run;
-    // A promotion is logged after the run that it copies.
-    for record in records.iter().rev() {
-        if original.promoted.as_ref() == Some(&record.run_id) {
-            original = record;
-        }
-    }
-    original
 }
 
 /// Whether the target's `current` run has the same batch as `candidate`, or newer rows from the

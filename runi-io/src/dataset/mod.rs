@@ -24,6 +24,7 @@ mod evidence;
 mod guard;
 mod layout;
 mod load_id;
+mod oldest_runs;
 mod packed;
 mod plan;
 mod provenance;
@@ -45,6 +46,7 @@ pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{DatasetLayout, GeneratedKeys, LabelPendingIntervals, StoredColumn};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
+pub use oldest_runs::OldestRuns;
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
 pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
 pub use provenance::{
@@ -129,6 +131,12 @@ pub struct DatasetState {
     pub times: TimeIndex,
     #[serde(default)]
     write_order: WriteOrder,
+    /// See [`DatasetState::oldest_runs`].
+    #[serde(default, skip_serializing_if = "OldestRuns::is_empty")]
+    oldest_runs: OldestRuns,
+    /// The same for the files or tables of the intervals that a full refresh has not reloaded yet.
+    #[serde(default, skip_serializing_if = "OldestRuns::is_empty")]
+    oldest_pending_runs: OldestRuns,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
     /// Whether another tool has changed loaded rows since the dataset last started over. The
@@ -226,6 +234,14 @@ impl DatasetState {
                 Err(io::Error::new(io::ErrorKind::Unsupported, newer))
             }
         }
+    }
+
+    /// The oldest runs that the stored rows derive from, including those of upstream datasets.
+    #[must_use]
+    pub fn oldest_runs(&self) -> OldestRuns {
+        let mut runs = self.oldest_runs.clone();
+        runs.merge(&self.oldest_pending_runs);
+        runs
     }
 
     /// Identifies the set of batches in the dataset, for readers that load all of it as one batch.

@@ -12,8 +12,8 @@ use super::times::TimedLoad;
 use super::write_order::{ValueRanges, WriteOrder};
 use super::{
     DatasetLayout, DatasetSpec, DatasetState, Fingerprint, LabelPendingIntervals, LoadId,
-    LoadRecord, Resolution, RowTimes, StateConflict, StoredCheckpoint, StoredTombstones,
-    TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
+    LoadRecord, OldestRuns, Resolution, RowTimes, StateConflict, StoredCheckpoint,
+    StoredTombstones, TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
 };
 use runi_model::document::DocumentVersion;
 use runi_model::interval::Interval;
@@ -287,6 +287,7 @@ impl StateUpdate {
         state.tombstones = self.next_tombstones(current)?;
         state.validation = self.next_validation(current, changes);
         self.update_writers(&mut state, current, changes, replaces_all_rows);
+        self.update_oldest_runs(&mut state);
         Ok(state)
     }
 
@@ -465,6 +466,23 @@ impl StateUpdate {
                 state.incomplete_columns.insert(column.name.clone());
             }
         }
+    }
+
+    /// Dates the rows by this run, unless earlier rows remain.
+    fn update_oldest_runs(&self, state: &mut DatasetState) {
+        let spec = &self.spec;
+        let confirms_all = matches!(self.change, LoadChange::Confirmation(_)) && !spec.keeps_rows();
+        if self.starts_over() || confirms_all {
+            let earlier = std::mem::take(&mut state.oldest_runs);
+            if spec.is_per_interval && spec.resolution == Resolution::FullRefresh {
+                state.oldest_pending_runs.merge(&earlier);
+            }
+        }
+
+        if state.reload_pending.values().all(BTreeSet::is_empty) {
+            state.oldest_pending_runs = OldestRuns::default();
+        }
+        state.oldest_runs.merge(&spec.oldest_runs);
     }
 
     /// Records the lowest values that the commit writes.
@@ -733,6 +751,8 @@ impl StateUpdate {
             validation: None,
             times: TimeIndex::default(),
             write_order: WriteOrder::default(),
+            oldest_runs: OldestRuns::default(),
+            oldest_pending_runs: OldestRuns::default(),
             has_untracked_rows: self.baseline.has_rows,
             has_foreign_changes: false,
             adopters: (self.baseline.has_rows && self.baseline.is_modified()).then(BTreeSet::new),
