@@ -9,6 +9,7 @@ use runi_model::diagnostics::kafka::BROKERS_UNREACHABLE;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
 use runi_model::record::RunRecord;
 use runi_model::slice_report::InspectionReport;
+use runi_model::text::rewrite_commands;
 use runi_telemetry::EndCause;
 use serde::Deserialize;
 use serde_json::Value;
@@ -274,18 +275,26 @@ fn failure(
     )
 }
 
+/// In a cluster, the arguments of `runi run` belong to `runi runs trigger`. A command that names no
+/// scenario applies to `slug`.
+fn as_trigger(command: &str, slug: &str, environment: &str) -> String {
+    match command.strip_prefix("runi run ") {
+        Some(flags) if flags.starts_with("--") => {
+            format!("runi runs trigger {slug} {flags} --env {environment}")
+        }
+        Some(arguments) if arguments.starts_with(&format!("{slug} --")) => {
+            format!("runi runs trigger {arguments} --env {environment}")
+        }
+        _ => command.to_owned(),
+    }
+}
+
 /// The run's error, such as a timeout, or else its first failed check.
 fn recorded_failure(record: &Value) -> Option<String> {
     if let Some(error) = record.pointer("/error/message").and_then(Value::as_str) {
-        // In a cluster, the options of `runi run` belong to `runi runs trigger`.
         let slug = record["slug"].as_str().unwrap_or_default();
-        let trigger = format!("`runi runs trigger {slug} --");
-        let error = error
-            .replace(&format!("`runi run {slug} --"), &trigger)
-            .replace(
-                "`runi run --accept-gaps`",
-                &format!("{trigger}accept-gaps`"),
-            );
+        let environment = record["environment"].as_str().unwrap_or_default();
+        let error = rewrite_commands(error, |command| as_trigger(command, slug, environment));
 
         let lack = error
             .split_once("; increase `--memory`")

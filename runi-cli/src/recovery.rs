@@ -79,9 +79,12 @@ fn print_report(report: &SweepReport, shell: &Shell) {
 
     for (slug, output) in &commits.conflicts {
         if let Some(message) = output.reason.message() {
+            // The killed run may belong to another environment than this command.
+            let killed = commits.records.iter().find(|it| it.slug == *slug);
+            let flag = killed.map_or_else(String::new, |it| format!(" --env {}", it.environment));
             let error = CommandError::new(Exit::Conflict, format!("`{}` {message}", output.path))
                 .hint(format!(
-                    "`runi run {slug}` writes it again; add `--force` if it is skipped as fresh"
+                    "`runi run {slug}{flag}` writes it again; add `--force` if it is skipped as fresh"
                 ));
             shell.error(&CommandError {
                 code: Some(OUTPUT_CONFLICT.id.to_owned()),

@@ -1,6 +1,6 @@
 //! All output of the command line. Results go to stdout, everything else goes to stderr.
 
-use crate::cli::{ColorChoice, GlobalArgs};
+use crate::cli::{ColorChoice, CommandScope, GlobalArgs};
 use crate::error::CommandError;
 use crate::logging;
 use anstream::AutoStream;
@@ -15,6 +15,7 @@ pub(crate) struct Shell {
     color: ColorChoice,
     quiet: bool,
     verbose: bool,
+    scope: RefCell<CommandScope>,
     /// The first error when writing to stdout. It is `BrokenPipe` if the reader has stopped
     /// reading.
     stdout_error: RefCell<Option<std::io::Error>>,
@@ -36,6 +37,7 @@ impl Shell {
         let shell = Self {
             color: global.color,
             verbose: global.verbose > 0,
+            scope: RefCell::new(CommandScope::of(global)),
             recorded: None,
             ..Self::recording(global.quiet)
         };
@@ -49,6 +51,7 @@ impl Shell {
             color: ColorChoice::Always,
             quiet,
             verbose: false,
+            scope: RefCell::default(),
             stdout_error: RefCell::new(None),
             recorded: Some(RefCell::default()),
         }
@@ -164,23 +167,35 @@ impl Shell {
         }
     }
 
+    /// See [`CommandScope::complete`]. Status lines, warnings, notes, help and errors need no call.
+    pub(crate) fn complete_commands(&self, message: &str) -> String {
+        self.scope.borrow().complete(message)
+    }
+
+    /// Makes later messages suggest commands for the environment and the variables of `global`.
+    pub(crate) fn set_scope(&self, global: &GlobalArgs) {
+        self.scope.replace(CommandScope::of(global));
+    }
+
     /// Prints a status line, unless `--quiet` is set. `word` is a verb, and `text` continues it.
     pub(crate) fn status(&self, tone: StatusTone, word: &str, text: &str) {
-        self.message(&status_line(tone, word, text));
+        self.message(&status_line(tone, word, &self.complete_commands(text)));
     }
 
     /// Prints a warning, unless `--quiet` is set.
     pub(crate) fn warn(&self, text: &str) {
-        self.message(&warning_line(text));
+        self.message(&warning_line(&self.complete_commands(text)));
     }
 
     /// Prints a note that explains a result, such as why a list is empty.
     pub(crate) fn note(&self, text: &str) {
+        let text = self.complete_commands(text);
         self.message(&format!("\x1b[1;36mnote\x1b[0m: {text}"));
     }
 
     /// Prints a suggestion for what to do next.
     pub(crate) fn help(&self, text: &str) {
+        let text = self.complete_commands(text);
         self.message(&format!("\x1b[1;36mhelp\x1b[0m: {text}"));
     }
 
@@ -193,8 +208,10 @@ impl Shell {
             .code
             .as_ref()
             .map_or_else(String::new, |code| format!("[{code}]"));
-        self.error_text(&format!("\x1b[1;31merror{code}\x1b[0m: {}", error.message));
+        let message = self.complete_commands(&error.message);
+        self.error_text(&format!("\x1b[1;31merror{code}\x1b[0m: {message}"));
         for hint in &error.hints {
+            let hint = self.complete_commands(hint);
             self.error_text(&format!("  \x1b[1;36mhelp\x1b[0m: {hint}"));
         }
         error.exit.into()

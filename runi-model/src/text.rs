@@ -41,6 +41,24 @@ pub fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Replaces each command that a message suggests, such as `` `runi run orders` ``. `rewrite` gets
+/// and returns a command without its backticks.
+#[must_use]
+pub fn rewrite_commands(message: &str, rewrite: impl Fn(&str) -> String) -> String {
+    let mut rewritten = String::with_capacity(message.len());
+    let mut rest = message;
+    while let Some(start) = rest.find("`runi ") {
+        let (before, quoted) = rest.split_at(start + 1);
+        let Some((command, after)) = quoted.split_once('`') else {
+            break;
+        };
+
+        rewritten.extend([before, &rewrite(command), "`"]);
+        rest = after;
+    }
+    rewritten + rest
+}
+
 /// Formats a number with thousands separators: `1,234,567`.
 #[must_use]
 pub fn number(number: u64) -> String {

@@ -2,6 +2,7 @@
 //! `commands`.
 
 mod applicability;
+mod scope;
 #[cfg(test)]
 mod tests;
 mod tips;
@@ -14,6 +15,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use runi_lang::select::EXCLUDE;
 use runi_lang::workspace::FileTree;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
+pub(crate) use scope::CommandScope;
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

@@ -66,6 +66,9 @@ pub(super) fn exec(
         env: Some(to.clone()),
         ..global.clone()
     };
+    // From here on, errors concern the target, unless they name an environment.
+    shell.set_scope(&target);
+
     let selectors: Vec<String> = args
         .scenarios
         .iter()
@@ -142,7 +145,7 @@ impl From<PromotionError> for CommandError {
                 "run the scenarios in `{to}`: `runi run --env {to}`"
             )),
             PromotionError::Conflicts(_) => {
-                problems.hint("to publish only some scenarios, name them: `runi promote SCENARIO`")
+                problems.hint("to publish only some scenarios, name them or use `--exclude`")
             }
             PromotionError::Engine(error) => error.into(),
         }

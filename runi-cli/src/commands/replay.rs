@@ -17,10 +17,10 @@ use runi_engine::replay::{
     CorrectionError, CorrectionErrorKind, PendingRecord, QuarantineReplay, ReplayOutcome,
 };
 use runi_engine::run::RunOptions;
-use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use runi_model::slice_report::JobReport;
+use runi_model::text::shell_word;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -320,16 +320,9 @@ fn found_outcome(pending: usize) -> String {
 fn replay_command(pipeline: &Pipeline, cluster_flags: Option<&str>) -> String {
     let slug = &pipeline.slug;
     cluster_flags.map_or_else(
-        || format!("runi replay {slug}{}", environment_flag(pipeline)),
+        || format!("runi replay {slug}"),
         |cluster_flags| format!("runi replay {slug} --cluster {cluster_flags}"),
     )
-}
-
-fn environment_flag(pipeline: &Pipeline) -> String {
-    match pipeline.environment.as_str() {
-        DEFAULT_ENVIRONMENT => String::new(),
-        name => format!(" --env {name}"),
-    }
 }
 
 /// Exports the pending records to `file`. In a cluster, they go into `job_report` instead, and the
@@ -358,7 +351,8 @@ fn export_pending(
         &plural(records.len() as u64, "record"),
     );
     shell.help(&format!(
-        "correct each `record`, and run `{command} --from {file}`"
+        "correct each `record`, and run `{command} --from {}`",
+        shell_word(file)
     ));
     Ok(Exit::Ok)
 }
@@ -380,7 +374,7 @@ fn not_replayable(pipeline: &Pipeline, why: &str, cluster_flags: Option<&str>) -
     };
 
     let command = cluster_flags.map_or_else(
-        || format!("runi run {slug}{}", environment_flag(pipeline)),
+        || format!("runi run {slug}"),
         |cluster_flags| format!("runi runs trigger {slug} {cluster_flags}"),
     );
     CommandError::problems(format!("`{slug}` cannot replay records: {why}")).hint(format!(

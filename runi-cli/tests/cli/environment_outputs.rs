@@ -246,6 +246,10 @@ fn erased_rows_are_not_promoted_through_an_upstream_copy() {
     let rejected = space.runi(&promote).exits(1);
     rejected.stderr_has(&["before an erasure", "+report"]);
 
+    let without_upstream = [&promote[..], &["--exclude", "clean"]].concat();
+    let rejected = space.runi(&without_upstream).exits(1);
+    rejected.stderr_has(&["`report` or its upstream ran"]);
+
     rerun("+report").exits(0);
     space.runi(&promote).exits(0);
     assert_eq!(space.text("prod/out/report.csv"), "id,amount\n3,20\n");
@@ -289,8 +293,164 @@ fn erased_rows_are_not_promoted_from_an_incremental_upstream_table() {
     space.runi(&["run", "load", "--env", "prod"]).exits(0);
 
     let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
-    rejected.stderr_has(&["before an erasure"]);
+    rejected.stderr_has(&["`runi run +report --env alice --full-refresh`"]);
     assert!(!space.exists("prod/out/report.csv"));
+
+    let refresh = ["run", "+report", "--env", "alice", "--full-refresh"];
+    let refresh = [&refresh[..], &["--yes", "--accept-gaps"]].concat();
+    space.runi(&refresh).exits(0);
+    let promote = ["promote", "--env", "alice", "--exclude", "load", "--yes"];
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n4,40\n");
+}
+
+/// Removes the first sale from the input, and erases it in production.
+fn erase_in_production(space: &Space) {
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    space.runi(&erase).exits(0);
+}
+
+/// `clean` copies the input, `load` merges the copy into a table, and `report` exports that.
+fn merged_sales() -> Space {
+    let clean = copy("clean", "in/sales.csv", "out/clean.csv");
+    let load = copy("load", "out/clean.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=merge");
+    let report = copy("report", "out/sales", "out/report.csv")
+        .replace("@source(type=csv", "@source(type=delta");
+
+    let space = layered(&(clean + &load + &report));
+    let owner = "  @owner(shop)\n";
+    space.replace(
+        "contracts/sale.contract",
+        owner,
+        &format!("{owner}  @key(id)\n"),
+    );
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space
+}
+
+/// Asserts that Alice's report has the erased sale, and is not promoted.
+fn assert_report_is_rejected(space: &Space, table_writer: &str) {
+    assert!(space.text("dev/alice/out/report.csv").contains("1,10"));
+
+    let promote = [
+        "promote",
+        "--env",
+        "alice",
+        "--exclude",
+        table_writer,
+        "--yes",
+    ];
+    let rejected = space.runi(&promote).exits(1);
+    rejected.stderr_has(&["`report` or its upstream ran in `alice` before an erasure"]);
+}
+
+#[test]
+fn a_table_that_was_loaded_from_an_outdated_copy_stays_as_old_as_that_copy() {
+    let space = merged_sales();
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    space.runi(&["run", "load", "--env", "alice"]).exits(0);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "load");
+}
+
+#[test]
+fn a_restored_table_has_the_age_of_its_rows() {
+    let space = merged_sales();
+    space.runi(&["run", "+load", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    let refresh = ["run", "+load", "--env", "alice", "--full-refresh", "--yes"];
+    space.runi(&refresh).exits(0);
+
+    let restore = ["table", "restore", "out/sales", "--to", "0", "--yes"];
+    space
+        .runi(&[&restore[..], &["--env", "alice"]].concat())
+        .exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "load");
+}
+
+#[test]
+fn a_table_keeps_its_age_when_its_scenario_is_renamed() {
+    let space = merged_sales();
+    space.runi(&["run", "+load", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    space.replace("features/sales.dsl", "Scenario: load", "Scenario: ingest");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "ingest");
+}
+
+#[test]
+fn an_output_has_the_age_of_the_copy_that_it_has_read() {
+    let clean = copy("clean", "in/sales.csv", "out/clean.csv");
+    let space = layered(&(clean + &copy("report", "out/clean.csv", "out/report.csv")));
+    let bob = "[env.bob]\nbase = \"alice\"\noutputs = \"dev/bob\"\n\n[env.alice]";
+    space.replace("Runi.toml", "[env.alice]", bob);
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    let promote = ["promote", "--env", "bob", "--to", "prod", "--yes"];
+    let promote = [&promote[..], &["--exclude", "clean"]].concat();
+
+    space.runi(&["run", "clean", "--env", "bob"]).exits(0);
+    std::fs::remove_dir_all(space.path("dev/bob")).unwrap();
+    space.runi(&["run", "report", "--env", "bob"]).exits(0);
+    space
+        .runi(&promote)
+        .exits(1)
+        .stderr_has(&["before an erasure"]);
+
+    // Production's own copy is older than the erasure, but has been erased.
+    std::fs::remove_dir_all(space.path("dev/alice")).unwrap();
+    space.runi(&["run", "report", "--env", "bob"]).exits(0);
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+}
+
+#[test]
+fn a_file_per_interval_keeps_its_age_until_all_intervals_are_reloaded() {
+    let daily = copy("daily", "in/sales.csv", "out/days/${start}.csv")
+        .replace("  @sink", "  @interval(day)\n  @sink");
+    let space = layered(&(daily + &copy("report", "out/days/*.csv", "out/report.csv")));
+    let load = |environment: &str, first: &str, flags: &[&str]| {
+        let days = ["--start", first, "--end", "2026-01-02"];
+        let run = [&["run", "daily", "--env", environment], &days[..], flags];
+        space.runi(&run.concat()).exits(0);
+    };
+    load("prod", "2026-01-01", &[]);
+    load("alice", "2026-01-01", &[]);
+    erase_in_production(&space);
+
+    load("alice", "2026-01-02", &["--full-refresh", "--yes"]);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_report_is_rejected(&space, "daily");
+
+    load("alice", "2026-01-01", &[]);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    let promote = ["promote", "--env", "alice", "--exclude", "daily", "--yes"];
+    space.runi(&promote).exits(0);
+    assert!(!space.text("prod/out/report.csv").contains("1,10"));
+}
+
+#[test]
+fn a_suggested_command_acts_on_the_environment_of_the_failed_one() {
+    let load = copy("load", "in/sales.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=append")
+        .replace(") as sales", ", since=last) as sales");
+    let space = layered(&load);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    space.write("in/sales.csv", "id,amount\n7,70\n");
+
+    let failed = space.runi(&["run", "--env", "alice"]).exits(1);
+
+    failed.stderr_has(&["`runi run load --accept-gaps --env alice`"]);
 }
 
 #[test]
@@ -306,7 +466,10 @@ fn a_replay_hint_names_the_environment() {
     let exported = space.runi(&["replay", "load", "--env", "prod", "--export", "bad.jsonl"]);
 
     let message = &exported.exits(0).stderr;
-    assert!(message.contains("load --env prod --from"), "{message}");
+    assert!(
+        message.contains("--from bad.jsonl --env prod`"),
+        "{message}"
+    );
 }
 
 #[test]

@@ -710,7 +710,7 @@ fn an_externally_modified_output_is_not_overwritten() {
     done.exits(5).stderr_has(&[
         "error[E0816]",
         &format!("`{last}` was not written: another writer changed it"),
-        "`runi run copy-rows` writes it again",
+        "`runi run copy-rows --env dev` writes it again",
     ]);
     assert_eq!(space.text(&last), "newer");
     let records = space.records();

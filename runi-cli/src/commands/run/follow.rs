@@ -75,7 +75,7 @@ fn print_batch(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
     match serde_json::to_string(&BatchReport { record, profile }) {
         Ok(json) if is_json => shell.print(&format!("{json}\n")),
         _ => {
-            shell.print(&batch_line(record));
+            shell.print(&shell.complete_commands(&batch_line(record)));
             if let Some(profile) = profile {
                 shell.print(&profile_table(profile));
             }

@@ -410,7 +410,7 @@ pub(crate) fn enforce_shutdown_timeout(interrupt: Arc<AtomicBool>) {
 
 pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
     if !is_json {
-        shell.print(&to_text(&outcome.record));
+        shell.print(&shell.complete_commands(&to_text(&outcome.record)));
     }
     for error in outcome.log_error.iter().chain(&outcome.error) {
         shell.error(&error.into());

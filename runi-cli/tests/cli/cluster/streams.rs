@@ -185,7 +185,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
         failed["following"]["lastError"]
             .as_str()
             .unwrap()
-            .contains("`runi runs trigger clicks --accept-gaps`"),
+            .contains("`runi runs trigger clicks --accept-gaps --env dev`"),
         "{failed}"
     );
     assert!(
