@@ -431,7 +431,7 @@ def test_concurrent_object_write(start_case):
     with case.s3.following(when(is_publish, kill)):
         case.run("run", exit=-9)
     case.bucket.put(f"{case.name}/orders.csv", csv([(100, 100)]).encode())
-    case.fails(5, "E0816", "another writer", "`runi run copy`")
+    case.fails(5, "E0816", "another writer", "`runi run copy --env dev`")
     assert case.rows() == [(100, 100)]
     case.recovers()
 
