@@ -115,17 +115,8 @@ pub(crate) struct StoredSources {
     pub(crate) validations: BTreeMap<String, ValidationRecord>,
     /// By source.
     pub(crate) incomplete_columns: BTreeMap<String, Vec<IncompleteColumn>>,
-}
-
-impl StoredSources {
     /// The oldest runs that the rows of any source derive from.
-    pub(crate) fn oldest_runs(&self) -> OldestRuns {
-        let mut runs = OldestRuns::default();
-        for state in self.states.values().flatten() {
-            runs.merge(&state.oldest_runs());
-        }
-        runs
-    }
+    pub(crate) oldest_runs: OldestRuns,
 }
 
 /// A column that is null in the rows that a dataset had before it was added.
@@ -169,6 +160,9 @@ pub(crate) fn check_sources(
         sources.labeled_columns.insert(node.name.clone(), names);
         if let Some(record) = found.iter().find_map(|rows| rows.validation.clone()) {
             sources.validations.insert(node.name.clone(), record);
+        }
+        for rows in &found {
+            sources.oldest_runs.merge(&rows.oldest_runs());
         }
         let states = found.iter_mut().filter_map(|rows| rows.state.take());
         sources.states.insert(node.name.clone(), states.collect());
@@ -416,6 +410,7 @@ impl FoundRows {
             Ok(DatasetRows::Known(mut rows)) => {
                 for found in &mut rows {
                     dataset.label_unmasked(found);
+                    found.environment.clone_from(&dataset.environment);
                 }
                 return Ok(Some(rows));
             }
@@ -477,6 +472,8 @@ struct StoredRows {
     /// The slug of a scenario that has written them.
     writer: String,
     kind: RowsKind,
+    /// See [`DatasetRead::environment`].
+    environment: Option<String>,
     /// Only the rows with the current layout of a dataset have it.
     state: Option<DatasetState>,
     loads: Vec<LoadRecord>,
@@ -517,6 +514,7 @@ impl StoredRows {
             layout,
             writer: writer.to_owned(),
             kind,
+            environment: None,
             state: None,
             loads: Vec::new(),
             code_versions: Vec::new(),
@@ -562,6 +560,17 @@ impl StoredRows {
             found.push(rows(layout, RowsKind::Unrecorded(first, last)));
         }
         found
+    }
+
+    fn oldest_runs(&self) -> OldestRuns {
+        let runs = self.state.as_ref().map(DatasetState::oldest_runs);
+        let runs = runs.unwrap_or_default();
+
+        match (&self.environment, &self.kind) {
+            // The state of the current rows covers the outdated ones too.
+            (None, _) | (_, RowsKind::Outdated(..)) => runs,
+            (Some(environment), _) => runs.stored_in(environment),
+        }
     }
 
     fn incomplete_columns(&self) -> impl Iterator<Item = IncompleteColumn> {
@@ -721,6 +730,7 @@ impl RowSearch<'_> {
             search: self,
             location: self.location.with_template(Some(path)),
             source: self.location.clone(),
+            environment: None,
             writers,
         }
     }
@@ -870,6 +880,8 @@ struct DatasetRead<'a> {
     location: DataLocation,
     /// The location of the source, in the same environment.
     source: DataLocation,
+    /// The environment among whose `outputs` the location is. `None` for a declared location.
+    environment: Option<String>,
     /// The sinks that write exactly this dataset.
     writers: Vec<&'a UpstreamSink>,
 }
@@ -883,6 +895,7 @@ impl DatasetRead<'_> {
             search: self.search,
             location,
             source: outputs.of(&self.source),
+            environment: Some(outputs.environment.clone()),
             writers: self.writers.clone(),
         })
     }
@@ -896,6 +909,7 @@ impl DatasetRead<'_> {
             search: self.search,
             location: DataLocation::new(trim_path(&self.location.path), StorageFormat::Delta),
             source: self.source.clone(),
+            environment: self.environment.clone(),
             writers: self.writers.clone(),
         }))
     }
@@ -1026,8 +1040,12 @@ impl DatasetRead<'_> {
             .iter()
             .any(|state| !state.label_pending.is_empty());
         if has_rows || has_outdated_rows {
+            let without_state = || {
+                let (layout, kind) = (DatasetLayout::default(), RowsKind::of_path(path));
+                vec![StoredRows::new(path, layout, UNKNOWN_WRITER, kind)]
+            };
             return Ok(DatasetRows::Known(
-                stored.state.map(rows_of).unwrap_or_default(),
+                stored.state.map_or_else(without_state, rows_of),
             ));
         }
         let exists = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;

@@ -387,6 +387,50 @@ fn a_table_keeps_its_age_when_its_scenario_is_renamed() {
     assert_report_is_rejected(&space, "ingest");
 }
 
+/// Replaces Alice's `file` with one that has the same rows, but no state.
+fn lose_state(space: &Space, file: &str) {
+    let path = format!("dev/alice/out/{file}");
+    let rows = space.text(&path);
+    std::fs::remove_dir_all(space.path("dev/alice")).unwrap();
+    space.write(&path, &rows);
+}
+
+#[test]
+fn a_copy_without_a_state_is_older_than_any_erasure() {
+    let clean = copy("clean", "in/sales.csv", "out/clean.csv");
+    let space = layered(&(clean + &copy("report", "out/clean.csv", "out/report.csv")));
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    lose_state(&space, "clean.csv");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn adopted_rows_are_older_than_any_erasure_until_a_full_refresh() {
+    let space = merged_sales();
+    space.runi(&["run", "+load", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    std::fs::remove_dir_all(space.path("dev/alice/out/sales/_delta_log/_runi")).unwrap();
+    let run = |arguments: &[&str]| {
+        let run = [&["run", "--env", "alice"], arguments].concat();
+        space.runi(&run).exits(0);
+    };
+    run(&["clean"]);
+    run(&["load", "--adopt"]);
+    run(&["report"]);
+    assert_report_is_rejected(&space, "load");
+
+    run(&["+report", "--full-refresh", "--yes"]);
+    let promote = ["promote", "--env", "alice", "--exclude", "load", "--yes"];
+    space.runi(&promote).exits(0);
+    assert!(!space.text("prod/out/report.csv").contains("1,10"));
+}
+
 #[test]
 fn an_output_has_the_age_of_the_copy_that_it_has_read() {
     let clean = copy("clean", "in/sales.csv", "out/clean.csv");
@@ -451,6 +495,9 @@ fn a_suggested_command_acts_on_the_environment_of_the_failed_one() {
     let failed = space.runi(&["run", "--env", "alice"]).exits(1);
 
     failed.stderr_has(&["`runi run load --accept-gaps --env alice`"]);
+
+    let failed = space.runi(&["-C", "in", "run", "--env", "alice"]).exits(1);
+    failed.stderr_has(&["`runi -C in run load --accept-gaps --env alice`"]);
 }
 
 #[test]

@@ -507,7 +507,7 @@ impl Datasets {
         let mut datasets = self.clone();
         let current = check_sources(pipeline, options)?;
         for dataset in datasets.by_sink.values_mut() {
-            dataset.spec.oldest_runs.merge(&current.oldest_runs());
+            dataset.spec.oldest_runs.merge(&current.oldest_runs);
         }
 
         for (source, columns) in current.labeled_columns {
@@ -822,7 +822,7 @@ impl SinkDataset {
             layout: layout_with_keys(sink, keys),
             ..dataset_spec_with_code(pipeline, sink, code, options)
         };
-        spec.oldest_runs.merge(&sources.oldest_runs());
+        spec.oldest_runs.merge(&sources.oldest_runs);
 
         // Whenever its code or its tables have changed, a CDC stream overwrites them with a snapshot.
         let is_cdc = pipeline.cdc_source().is_some();

@@ -139,10 +139,14 @@ impl Promotion<'_> {
     ) -> Result<OldestRuns, EngineError> {
         let connectors = self.source_connectors(options);
         let dataset = find_dataset_in(&sink.dataset_location(), &connectors, &options.root)?;
-        let state = dataset.and_then(|dataset| dataset.state);
+        let environment = &self.redirect.environment;
 
-        let mut runs = state.map(|state| state.oldest_runs()).unwrap_or_default();
-        runs.add(&self.redirect.environment, &self.run.started_at);
+        let mut runs = OldestRuns::default();
+        if let Some(dataset) = dataset {
+            let stored = dataset.state.map(|state| state.oldest_runs());
+            runs = stored.unwrap_or_default().stored_in(environment);
+        }
+        runs.add(environment, &self.run.started_at);
         Ok(runs)
     }
 

@@ -6,6 +6,9 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Precedes every erasure.
+const UNKNOWN_START: &str = "1970-01-01T00:00:00Z";
+
 /// For each environment with its own `outputs` that rows have passed through, when the oldest run
 /// started that they derive from there. Times are in RFC 3339, UTC.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,15 @@ impl OldestRuns {
         if oldest.is_none_or(|oldest| started_at < oldest.as_str()) {
             self.0.insert(environment.to_owned(), started_at.to_owned());
         }
+    }
+
+    /// The runs of rows that are stored in `environment`. If none of them is from there, the rows
+    /// have lost their state or never had one, and count as older than any erasure.
+    #[must_use]
+    pub fn stored_in(mut self, environment: &str) -> Self {
+        let oldest = self.0.entry(environment.to_owned());
+        oldest.or_insert_with(|| UNKNOWN_START.to_owned());
+        self
     }
 
     /// Records that some rows derive from `other` rows.

@@ -477,6 +477,12 @@ impl StateUpdate {
             if spec.is_per_interval && spec.resolution == Resolution::FullRefresh {
                 state.oldest_pending_runs.merge(&earlier);
             }
+        } else if self.baseline.has_rows && state.oldest_runs.is_empty() {
+            // Rows without an age remain, as after `--adopt` has replaced a lost state.
+            for (environment, _) in spec.oldest_runs.iter() {
+                let unknown = OldestRuns::default().stored_in(environment);
+                state.oldest_runs.merge(&unknown);
+            }
         }
 
         if state.reload_pending.values().all(BTreeSet::is_empty) {
