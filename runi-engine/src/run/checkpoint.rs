@@ -132,7 +132,8 @@ impl RunCheckpoint {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let mut text = Vec::new();
+        // The text is about five times as large. Growing the buffer would copy it repeatedly.
+        let mut text = Vec::with_capacity(bytes.len().saturating_mul(8).min(1 << 28));
         zstd::Decoder::new(bytes)?
             .take(MAX_BYTES)
             .read_to_end(&mut text)?;
