@@ -1,10 +1,9 @@
 //! The backfill flags, and messages about a backfill plan.
 
-use crate::cli::GlobalArgs;
 use crate::error::CommandError;
 use crate::shell::Shell;
 use clap::Args;
-use runi_embed::{NoticeMessage, RunCommand, describe_gaps, describe_notice};
+use runi_embed::{NoticeMessage, describe_gaps, describe_notice};
 use runi_engine::runner::{BackfillError, BackfillNotice, IntervalRange};
 use runi_lang::select::select;
 use runi_lang::workspace::Workspace;
@@ -56,22 +55,8 @@ impl From<BackfillError> for CommandError {
     }
 }
 
-/// `runi run` in the environment and with the variables of this command.
-fn run_command(global: &GlobalArgs) -> RunCommand {
-    RunCommand {
-        program: "runi run".to_owned(),
-        environment: global.env.clone(),
-        variables: global.variables.clone(),
-    }
-}
-
-pub(crate) fn print_notice(
-    pipeline: &Pipeline,
-    notice: &BackfillNotice,
-    global: &GlobalArgs,
-    shell: &Shell,
-) {
-    for message in describe_notice(pipeline, notice, &run_command(global)) {
+pub(crate) fn print_notice(pipeline: &Pipeline, notice: &BackfillNotice, shell: &Shell) {
+    for message in describe_notice(pipeline, notice) {
         match message {
             NoticeMessage::Warning(text) => shell.warn(&text),
             NoticeMessage::Note(text) => shell.note(&text),
@@ -80,24 +65,14 @@ pub(crate) fn print_notice(
 }
 
 /// Names the missing intervals of a scenario. Each gap is given by its first and its last one.
-pub(crate) fn print_gaps(
-    slug: &str,
-    gaps: &[(Interval, Interval)],
-    global: &GlobalArgs,
-    shell: &Shell,
-) {
-    if let Some(gaps) = describe_gaps(slug, gaps, &run_command(global)) {
+pub(crate) fn print_gaps(slug: &str, gaps: &[(Interval, Interval)], shell: &Shell) {
+    if let Some(gaps) = describe_gaps(slug, gaps) {
         shell.warn(&gaps);
     }
 }
 
 /// After rows were replaced, names the downstream scenarios that were not selected.
-pub(crate) fn suggest_downstream(
-    workspace: &Workspace,
-    selected: &[Pipeline],
-    global: &GlobalArgs,
-    shell: &Shell,
-) {
+pub(crate) fn suggest_downstream(workspace: &Workspace, selected: &[Pipeline], shell: &Shell) {
     let scenarios: Vec<_> = workspace.scenarios().map(|(_, facts)| facts).collect();
     let selectors: Vec<String> = selected
         .iter()
@@ -119,7 +94,7 @@ pub(crate) fn suggest_downstream(
         return;
     }
 
-    let command = run_command(global).with_arguments(&readers.join(" "));
+    let command = format!("runi run {}", readers.join(" "));
     let names = quoted_list(&readers);
     shell.note(&format!(
         "{names} may have read the earlier rows; run `{command}` next, which says if an incremental \

@@ -4,35 +4,29 @@ use runi_engine::run::full_refresh_warning;
 use runi_engine::runner::BackfillNotice;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
-use runi_model::text::{interval_range, plural, shell_word};
+use runi_model::text::{interval_range, plural, rewrite_commands, shell_word};
 use std::fmt;
 
 /// How many gaps of a scenario are listed. The others are counted.
 const GAPS_SHOWN: usize = 5;
 
-/// How the user runs scenarios, for the commands that messages suggest.
+/// The equivalent of `runi run` in a program that embeds Runi.
 #[derive(Debug, Clone)]
 pub struct RunCommand {
-    /// The words before the selectors, such as `runi run`.
-    pub program: String,
-    /// The value of `--env`.
-    pub environment: Option<String>,
-    /// The names and values of `--var`.
-    pub variables: Vec<(String, String)>,
+    /// The program, followed by the flags that select its data, such as `--env prod`.
+    pub words: Vec<String>,
 }
 
 impl RunCommand {
-    /// The command line with these selectors and flags.
+    /// Replaces `runi run` in the commands that an error or a notice suggests.
     #[must_use]
-    pub fn with_arguments(&self, arguments: &str) -> String {
-        let mut command = format!("{} {arguments}", self.program);
-        if let Some(environment) = &self.environment {
-            command += &format!(" --env {}", shell_word(environment));
-        }
-        for (name, value) in &self.variables {
-            command += &format!(" --var {}", shell_word(&format!("{name}={value}")));
-        }
-        command
+    pub fn rewrite(&self, message: &str) -> String {
+        let words: Vec<_> = self.words.iter().map(|word| shell_word(word)).collect();
+
+        rewrite_commands(message, |command| match command.strip_prefix("runi run ") {
+            Some(arguments) => format!("{} {arguments}", words.join(" ")),
+            None => command.to_owned(),
+        })
     }
 }
 
@@ -54,28 +48,20 @@ impl fmt::Display for NoticeMessage {
 
 /// What `runi run` prints for a [`RunnerEvent::Notice`](crate::RunnerEvent::Notice).
 #[must_use]
-pub fn describe_notice(
-    pipeline: &Pipeline,
-    notice: &BackfillNotice,
-    run: &RunCommand,
-) -> Vec<NoticeMessage> {
-    let mut messages: Vec<_> = main_message(pipeline, notice, run).into_iter().collect();
+pub fn describe_notice(pipeline: &Pipeline, notice: &BackfillNotice) -> Vec<NoticeMessage> {
+    let mut messages: Vec<_> = main_message(pipeline, notice).into_iter().collect();
     if suggests_full_refresh(pipeline, notice) {
         messages.extend(full_refresh_warning(pipeline).map(NoticeMessage::Warning));
     }
     messages
 }
 
-fn main_message(
-    pipeline: &Pipeline,
-    notice: &BackfillNotice,
-    run: &RunCommand,
-) -> Option<NoticeMessage> {
+fn main_message(pipeline: &Pipeline, notice: &BackfillNotice) -> Option<NoticeMessage> {
     use NoticeMessage::{Note, Warning};
 
     let slug = &pipeline.slug;
     let unit = pipeline.interval.map_or("interval", |unit| unit.as_str());
-    let command = |flags: &str| run.with_arguments(&format!("{slug} {flags}"));
+    let command = |flags: &str| format!("runi run {slug} {flags}");
     let refresh = command("--full-refresh");
     let reload = |first: &Interval, last: &Interval| {
         // Such a scenario cannot replace the rows of one interval.
@@ -90,9 +76,9 @@ fn main_message(
         BackfillNotice::UnreadableState(error) => Warning(format!(
             "cannot tell which {unit}s of `{slug}` are loaded: {error}"
         )),
-        BackfillNotice::Gaps(gaps) => Warning(describe_own_gaps(pipeline, gaps, run)?),
+        BackfillNotice::Gaps(gaps) => Warning(describe_own_gaps(pipeline, gaps)?),
         BackfillNotice::UpstreamGaps { scenario, gaps } => {
-            let gaps = describe_gaps(scenario, gaps, run)?;
+            let gaps = describe_gaps(scenario, gaps)?;
             Warning(format!("the input of `{slug}` is incomplete: {gaps}"))
         }
         BackfillNotice::OlderCode { first, last, count } => {
@@ -117,7 +103,7 @@ fn main_message(
             ))
         }
         BackfillNotice::LoadedEarly { first, last } => {
-            Warning(describe_early_load(pipeline, *first, *last, run))
+            Warning(describe_early_load(pipeline, *first, *last))
         }
         BackfillNotice::WaitsForUpstream { interval } => Note(format!(
             "{interval} of `{slug}` waits for an upstream interval that has not ended in its time \
@@ -168,12 +154,7 @@ fn describe_discarded(slug: &str, unit: &str, ranges: &[(Interval, Interval)]) -
     )
 }
 
-fn describe_early_load(
-    pipeline: &Pipeline,
-    first: Interval,
-    last: Interval,
-    run: &RunCommand,
-) -> String {
+fn describe_early_load(pipeline: &Pipeline, first: Interval, last: Interval) -> String {
     let slug = &pipeline.slug;
     let arguments = if pipeline.reads_previous() {
         format!("{slug} --full-refresh")
@@ -183,9 +164,8 @@ fn describe_early_load(
 
     format!(
         "`{slug}` has loaded {} too early, unless the clock is behind now; rows may be missing, so \
-         reload with `{}` after {last} has ended",
-        interval_range(first, last),
-        run.with_arguments(&arguments)
+         reload with `runi run {arguments}` after {last} has ended",
+        interval_range(first, last)
     )
 }
 
@@ -203,12 +183,8 @@ fn suggests_full_refresh(pipeline: &Pipeline, notice: &BackfillNotice) -> bool {
 }
 
 /// Like [`describe_gaps`], but also says how to close a gap whose input will never arrive.
-fn describe_own_gaps(
-    pipeline: &Pipeline,
-    gaps: &[(Interval, Interval)],
-    run: &RunCommand,
-) -> Option<String> {
-    let mut warning = describe_gaps(&pipeline.slug, gaps, run)?;
+fn describe_own_gaps(pipeline: &Pipeline, gaps: &[(Interval, Interval)]) -> Option<String> {
+    let mut warning = describe_gaps(&pipeline.slug, gaps)?;
     if pipeline.external_interval_sources().next().is_some() {
         warning.push_str("; add `--accept-gaps` to load an interval without input as empty");
     }
@@ -218,11 +194,7 @@ fn describe_own_gaps(
 /// Names the `gaps` and the command that loads them. Each gap is given by its first and its last
 /// interval. `None` if there are none.
 #[must_use]
-pub fn describe_gaps(
-    slug: &str,
-    gaps: &[(Interval, Interval)],
-    run: &RunCommand,
-) -> Option<String> {
+pub fn describe_gaps(slug: &str, gaps: &[(Interval, Interval)]) -> Option<String> {
     let ((start, _), (_, end)) = gaps.first().zip(gaps.last())?;
 
     let shown = gaps.iter().take(GAPS_SHOWN);
@@ -233,7 +205,7 @@ pub fn describe_gaps(
         ranges.push(format!("and {} more", gaps.len() - GAPS_SHOWN));
     }
 
-    let command = run.with_arguments(&format!("{slug} --start {start} --end {end}"));
+    let command = format!("runi run {slug} --start {start} --end {end}");
     Some(format!(
         "`{slug}` is missing {}; `{command}` backfills the gap",
         ranges.join(", ")

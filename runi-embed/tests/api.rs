@@ -157,9 +157,7 @@ fn a_missing_interval_is_reported_with_the_command_that_loads_it() {
     let directory = data();
     let job = compile(&project(&directory), "daily");
     let command = RunCommand {
-        program: "pipelines".to_owned(),
-        environment: None,
-        variables: Vec::new(),
+        words: ["pipelines", "-C", "my data"].map(String::from).into(),
     };
 
     let first_day = RunRequest {
@@ -173,13 +171,13 @@ fn a_missing_interval_is_reported_with_the_command_that_loads_it() {
     let mut messages = Vec::new();
     let result = job.run(&RunRequest::default(), |event| {
         if let RunnerEvent::Notice { pipeline, notice } = event {
-            messages.extend(describe_notice(pipeline, notice, &command));
+            messages.extend(describe_notice(pipeline, notice));
         }
     });
     assert!(result.is_err());
 
-    let advice = "`pipelines daily --start 2026-01-02 --end ";
-    let mut lines = messages.iter().map(ToString::to_string);
+    let advice = "`pipelines -C 'my data' daily --start 2026-01-02 --end ";
+    let mut lines = messages.iter().map(|it| command.rewrite(&it.to_string()));
     assert!(lines.any(|line| line.contains(advice)), "{messages:?}");
 }
 

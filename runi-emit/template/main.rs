@@ -64,22 +64,29 @@ struct Args {
 fn main() -> ExitCode {
     runi_embed::limits::raise_open_file_limit();
 
-    match run(Args::parse()) {
+    let args = Args::parse();
+    let command = run_command(&args);
+    match run(args, &command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            eprintln!("error: {}", command.rewrite(&error.to_string()));
             ExitCode::from(error.exit_code())
         }
     }
 }
 
-fn run(args: Args) -> Result<(), Error> {
-    let command = RunCommand {
-        program: std::env::args().next().unwrap_or_default(),
-        environment: Some(args.env.clone()),
-        variables: args.variables.clone(),
-    };
+/// The command that messages suggest instead of `runi run`.
+fn run_command(args: &Args) -> RunCommand {
+    let mut words = vec![std::env::args().next().unwrap_or_default()];
+    words.extend(["-C".to_owned(), args.directory.display().to_string()]);
+    words.extend(["--env".to_owned(), args.env.clone()]);
+    for (name, value) in &args.variables {
+        words.extend(["--var".to_owned(), format!("{name}={value}")]);
+    }
+    RunCommand { words }
+}
 
+fn run(args: Args, command: &RunCommand) -> Result<(), Error> {
     let mut project = Project::from_files(workspace::FILES, args.directory)?.environment(args.env);
     for (name, value) in args.variables {
         project = project.variable(name, value);
@@ -97,7 +104,7 @@ fn run(args: Args) -> Result<(), Error> {
     }
 
     if args.follow {
-        return job.follow(|outcome, _| report(&outcome));
+        return job.follow(|outcome, _| report(&outcome, command));
     }
 
     let request = RunRequest {
@@ -113,10 +120,10 @@ fn run(args: Args) -> Result<(), Error> {
         accept_gaps: args.accept_gaps,
     };
     job.run(&request, |event| match event {
-        RunnerEvent::Finished { outcome, .. } => report(outcome),
+        RunnerEvent::Finished { outcome, .. } => report(outcome, command),
         RunnerEvent::Notice { pipeline, notice } => {
-            for message in describe_notice(pipeline, notice, &command) {
-                eprintln!("{message}");
+            for message in describe_notice(pipeline, notice) {
+                eprintln!("{}", command.rewrite(&message.to_string()));
             }
         }
         _ => {}
@@ -124,7 +131,7 @@ fn run(args: Args) -> Result<(), Error> {
     Ok(())
 }
 
-fn report(outcome: &RunOutcome) {
+fn report(outcome: &RunOutcome, command: &RunCommand) {
     let slug = &outcome.record.slug;
     if let Ok(json) = serde_json::to_string(&outcome.record) {
         // A closed pipe must not stop the run.
@@ -132,10 +139,11 @@ fn report(outcome: &RunOutcome) {
     }
 
     for notice in &outcome.record.notices {
-        eprintln!("note: {slug}: {notice}");
+        eprintln!("note: {slug}: {}", command.rewrite(notice));
     }
     for error in outcome.error.iter().chain(&outcome.log_error) {
-        eprintln!("error[{}]: {slug}: {error}", error.code());
+        let message = command.rewrite(&error.to_string());
+        eprintln!("error[{}]: {slug}: {message}", error.code());
     }
     for check in outcome.record.failed_checks() {
         eprintln!("error: {slug}: {} ({})", check.title, check.observed);

@@ -1,14 +1,18 @@
-//! Completes the commands that messages suggest with the `--env` and `--var` of this invocation.
+//! Completes the commands that messages suggest with the `-C`, `--env` and `--var` of this
+//! invocation.
 //!
-//! Without them, a pasted `runi run orders --full-refresh` would act on another environment.
+//! Without them, a pasted `runi run orders --full-refresh` would act on another workspace or
+//! environment.
 
 use super::{Cli, GlobalArgs};
+use crate::commands::Command;
 use runi_model::text::{rewrite_commands, shell_word};
 use std::ffi::OsString;
 
 /// The flags that decide which data a command acts on, each with its values.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommandScope {
+    directory: Option<String>,
     flags: Vec<(&'static str, Vec<String>)>,
 }
 
@@ -26,10 +30,15 @@ impl CommandScope {
             ("--var", variables.collect()),
         ];
         flags.retain(|(_, values)| !values.is_empty());
-        Self { flags }
+
+        let directory = global.directory.as_ref();
+        Self {
+            directory: directory.map(|path| path.to_string_lossy().into_owned()),
+            flags,
+        }
     }
 
-    /// Appends each flag to the commands in `message` that accept it and do not have it yet.
+    /// Adds each flag to the commands in `message` that accept it and do not have it yet.
     pub(crate) fn complete(&self, message: &str) -> String {
         rewrite_commands(message, |suggested| {
             let mut command = suggested.to_owned();
@@ -42,18 +51,32 @@ impl CommandScope {
                     .iter()
                     .map(|it| format!(" {flag} {}", shell_word(it)));
                 let completed = command.clone() + &arguments.collect::<String>();
-                if is_valid(&completed) {
+                if parse(&completed).is_some() {
                     command = completed;
                 }
             }
-            command
+            self.in_directory(&command).unwrap_or(command)
         })
+    }
+
+    /// The command with `-C`, if it needs one.
+    fn in_directory(&self, command: &str) -> Option<String> {
+        let directory = self.directory.as_ref()?;
+        // A command with placeholders may not parse, but still needs the directory.
+        let is_reference = parse(command)
+            .is_some_and(|cli| matches!(cli.command, Command::Docs(_) | Command::Explain(_)));
+        if is_reference || command.starts_with("runi -C ") {
+            return None;
+        }
+
+        let arguments = command.strip_prefix("runi ")?;
+        Some(format!("runi -C {} {arguments}", shell_word(directory)))
     }
 }
 
-fn is_valid(command: &str) -> bool {
-    let words = shlex::split(command).unwrap_or_default();
-    Cli::read(words.into_iter().map(OsString::from).collect()).is_ok()
+fn parse(command: &str) -> Option<Cli> {
+    let words = shlex::split(command)?;
+    Cli::read(words.into_iter().map(OsString::from).collect()).ok()
 }
 
 #[cfg(test)]
@@ -81,6 +104,25 @@ mod tests {
             ("`runi run 'a`, `runi run", "`runi run 'a`, `runi run"),
         ] {
             assert_eq!(scope.complete(message), completed);
+        }
+    }
+
+    #[test]
+    fn a_command_runs_in_the_directory_of_this_one() {
+        let cli = parse("runi -C 'my shop' run --env prod").unwrap();
+        let scope = CommandScope::of(&cli.global);
+
+        for (message, completed) in [
+            ("`runi run a`", "`runi -C 'my shop' run a --env prod`"),
+            ("`runi fmt`", "`runi -C 'my shop' fmt`"),
+            (
+                "`runi -C a fmt && runi -C a test`",
+                "`runi -C a fmt && runi -C a test`",
+            ),
+            ("`runi explain E0801`", "`runi explain E0801`"),
+        ] {
+            assert_eq!(scope.complete(message), completed);
+            assert_eq!(scope.complete(completed), completed);
         }
     }
 }

@@ -136,7 +136,7 @@ pub(super) fn exec(
         let is_new =
             |notice: &&BackfillNotice| !matches!(notice, BackfillNotice::UnreadableState(_));
         for notice in plan.notices.iter().filter(is_new) {
-            print_notice(pipeline, notice, global, shell);
+            print_notice(pipeline, notice, shell);
         }
     }
     Ok(exit)

@@ -97,7 +97,13 @@ pub(super) fn exec(
     // An existing workspace may have been completed by hand, so only the comparison judges it.
     let is_complete = is_kept || print_summary(&import, shell);
     if writes {
-        print_created(&args.out, import.files.len(), &["check", "run"], shell);
+        print_created(
+            &args.out,
+            import.files.len(),
+            &["check", "run"],
+            global,
+            shell,
+        );
     }
 
     let comparison = match args.compare && (writes || is_kept) {

@@ -13,6 +13,7 @@ use clap::Args;
 use runi_model::diagnostics::nearest;
 use runi_model::name::slug;
 use runi_model::release;
+use runi_model::text::shell_word;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
@@ -145,7 +146,7 @@ pub(super) fn exec(
         let count = files.len();
         write_files(&target, files)?;
         shell.status(StatusTone::Note, "Read", &found);
-        print_created(&args.path, count, &["check", "run"], shell);
+        print_created(&args.path, count, &["check", "run"], global, shell);
         return Ok(Exit::Ok);
     }
 
@@ -173,6 +174,7 @@ pub(super) fn exec(
         &args.path,
         template.files.len(),
         &["check", "run", "test"],
+        global,
         shell,
     );
     Ok(Exit::Ok)
@@ -260,7 +262,16 @@ pub(super) fn reject_existing<'p>(
 }
 
 /// Reports the new workspace, and the `commands` to start with.
-pub(super) fn print_created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
+pub(super) fn print_created(
+    path: &Path,
+    files: usize,
+    commands: &[&str],
+    global: &GlobalArgs,
+    shell: &Shell,
+) {
+    let directory = global.directory.as_ref();
+    let path = &directory.map_or_else(|| path.to_owned(), |directory| directory.join(path));
+
     shell.status(
         StatusTone::Good,
         "Created",
@@ -269,7 +280,7 @@ pub(super) fn print_created(path: &Path, files: usize, commands: &[&str], shell:
     let directory_flag = if path == Path::new(".") {
         String::new()
     } else {
-        format!(" -C {}", path.display())
+        format!(" -C {}", shell_word(&path.to_string_lossy()))
     };
     let commands: Vec<String> = commands
         .iter()

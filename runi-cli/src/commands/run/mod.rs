@@ -254,7 +254,7 @@ pub(super) fn exec(
     let request = request(args, global, pipelines, &options);
     if args.is_preview() {
         let plans = Runner::new(pipelines, &options, &request)?.preview();
-        preview::print(&plans, &options, args, global, shell)?;
+        preview::print(&plans, &options, args, shell)?;
         return Ok(Exit::Ok);
     }
 
@@ -288,7 +288,7 @@ pub(super) fn exec(
     reporter.finish(&summary);
 
     if (args.force || args.full_refresh) && summary.category().is_none() {
-        suggest_downstream(&workspace, pipelines, global, shell);
+        suggest_downstream(&workspace, pipelines, shell);
     }
     let signing_failure = key.and_then(|(key_name, key)| {
         OutputSigner::new(&key_name, &key, &options, shell).sign_all(pipelines, &summary)

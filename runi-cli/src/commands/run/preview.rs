@@ -1,7 +1,7 @@
 //! `runi run --dry-run`, and `--full-refresh` without `--yes`: shows what a run would do.
 
 use super::RunArgs;
-use crate::cli::{DataFormat, GlobalArgs};
+use crate::cli::DataFormat;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
 use crate::render::status::plan_lines;
@@ -18,7 +18,6 @@ pub(super) fn print(
     plans: &[(&Pipeline, ScenarioPlan)],
     options: &RunOptions,
     args: &RunArgs,
-    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let (deleted, warnings) = if args.full_refresh {
@@ -40,7 +39,7 @@ pub(super) fn print(
 
     for (pipeline, plan) in plans {
         for notice in &plan.notices {
-            print_notice(pipeline, notice, global, shell);
+            print_notice(pipeline, notice, shell);
         }
         if let Some(warning) = full_refresh_warning(pipeline).filter(|_| args.full_refresh) {
             shell.warn(&warning);

@@ -86,7 +86,7 @@ impl<'a> RunReporter<'a> {
         match event {
             RunnerEvent::Fresh(fresh) => self.print(&fresh_line(&fresh.slug, &fresh.intervals)),
             RunnerEvent::Notice { pipeline, notice } => {
-                print_notice(pipeline, notice, self.global, self.shell);
+                print_notice(pipeline, notice, self.shell);
             }
             RunnerEvent::Due { pipeline, run } => {
                 self.intervals.insert(pipeline.slug.clone(), run.interval);

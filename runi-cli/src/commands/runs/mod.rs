@@ -174,7 +174,7 @@ pub(super) fn exec(
         match spans(&[], global) {
             Ok(mut spans) => {
                 spans.retain(|span| selection.selected_slugs.contains(&span.scenario));
-                print_gaps(&spans, global, shell);
+                print_gaps(&spans, shell);
             }
             Err(error) => shell.warn(&format!(
                 "cannot tell whether intervals are missing: {}",
@@ -329,12 +329,12 @@ fn spans(selectors: &[String], global: &GlobalArgs) -> Result<Vec<IntervalSpan>,
     Ok(spans)
 }
 
-fn print_gaps(spans: &[IntervalSpan], global: &GlobalArgs, shell: &Shell) {
+fn print_gaps(spans: &[IntervalSpan], shell: &Shell) {
     for spans in spans.chunk_by(|one, other| one.scenario == other.scenario) {
         let missing = spans.iter().filter(|span| span.code.is_none());
         let gaps: Vec<_> = missing.map(|span| (span.first, span.last)).collect();
         if let Some(span) = spans.first() {
-            intervals::print_gaps(&span.scenario, &gaps, global, shell);
+            intervals::print_gaps(&span.scenario, &gaps, shell);
         }
     }
 }
@@ -368,7 +368,7 @@ fn list_intervals(
                 &[false; 4],
                 &spans.iter().map(row).collect::<Vec<_>>(),
             ));
-            print_gaps(&spans, global, shell);
+            print_gaps(&spans, shell);
         }
     }
     Ok(Exit::Ok)

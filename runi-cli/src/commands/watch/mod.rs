@@ -231,7 +231,7 @@ impl WatchSession<'_> {
             interrupt: Arc::clone(&self.interrupt),
             ..workspace::run_options(self.global, &self.workspace, &self.root, &pipelines)
         };
-        let failed = runs::run(&pipelines, &options, self.global, &self.events)?;
+        let failed = runs::run(&pipelines, &options, &self.events)?;
         pipelines
             .iter()
             .filter(|pipeline| !failed.contains(&pipeline.slug))

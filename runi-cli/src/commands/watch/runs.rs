@@ -1,7 +1,6 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
 use super::events::WatchReporter;
-use crate::cli::GlobalArgs;
 use crate::commands::run::{not_run_reason, print_conflict_retry, print_retry};
 use crate::comparison;
 use crate::error::CommandError;
@@ -77,7 +76,6 @@ pub(super) fn skip_reason(
 pub(super) fn run(
     pipelines: &[Pipeline],
     options: &RunOptions,
-    global: &GlobalArgs,
     events: &WatchReporter<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
     recover(
@@ -101,7 +99,7 @@ pub(super) fn run(
     let summary = Runner::new(pipelines, options, &request)?.run(&mut |event| match event {
         RunnerEvent::Fresh(_) | RunnerEvent::Due { .. } | RunnerEvent::Started { .. } => {}
         RunnerEvent::Notice { pipeline, notice } => {
-            print_notice(pipeline, notice, global, events.shell);
+            print_notice(pipeline, notice, events.shell);
         }
         RunnerEvent::Finished {
             outcome, retry_in, ..
