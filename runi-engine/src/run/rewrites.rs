@@ -160,7 +160,10 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<FileDigest
         .sinks
         .iter()
         .any(|sink| sink.mode.is_incremental());
+    let is_pinned = node(reader).is_some_and(|(_, source)| source.location.shape.as_of.is_some());
     match read(reader, None, options) {
+        // An erasure deletes the files of the earlier versions that have the subject's rows.
+        Err(EngineError::Storage(_)) if is_pinned => Ok(FileDigests::new()),
         // A scenario that only overwrites must not stop an erasure because it cannot use the data.
         Err(
             EngineError::Storage(StorageError::Drift { .. })
