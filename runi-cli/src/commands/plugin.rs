@@ -143,7 +143,7 @@ impl PluginCommand {
                 format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh")
             }
         };
-        shell.help(&format!("run `{first} && runi test`"));
+        shell.help(&format!("run `{first}`, and then `runi test`"));
         Ok(Exit::Ok)
     }
 }

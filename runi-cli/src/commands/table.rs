@@ -198,9 +198,18 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
 
 /// Redirects a table into an environment's output location, unless it is already there.
 fn redirect_table(location: &OutputRedirect, given: &Path, root: &Path) -> PathBuf {
-    let real = given.canonicalize().unwrap_or_else(|_| given.to_owned());
+    // Usually only the environment's copy exists, so only a part of the path can be resolved.
+    let resolve = |ancestor: &Path| {
+        let existing = Path::new(".").join(ancestor).canonicalize().ok()?;
+        Some(existing.join(given.strip_prefix(ancestor).ok()?))
+    };
+    let is_local = scheme(&given.to_string_lossy()).is_none();
+    let real = given.ancestors().filter(|_| is_local).find_map(resolve);
+    let real = real.unwrap_or_else(|| given.to_owned());
+    let real_root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+
     let inside = real
-        .strip_prefix(root)
+        .strip_prefix(real_root)
         .unwrap_or(given)
         .to_string_lossy()
         .replace('\\', "/");

@@ -270,7 +270,8 @@ pub(super) fn print_created(
     shell: &Shell,
 ) {
     let directory = global.directory.as_ref();
-    let path = &directory.map_or_else(|| path.to_owned(), |directory| directory.join(path));
+    let path = directory.map_or_else(|| path.to_owned(), |directory| directory.join(path));
+    let path = &path.components().collect::<PathBuf>();
 
     shell.status(
         StatusTone::Good,

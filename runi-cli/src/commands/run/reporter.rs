@@ -219,7 +219,7 @@ impl<'a> RunReporter<'a> {
 
     fn print(&self, text: &str) {
         if self.is_shown {
-            self.shell.print(text);
+            self.shell.print(&self.shell.complete_commands(text));
         }
     }
 }
