@@ -15,7 +15,7 @@ use runi_io::dataset::{
     Resolution, RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{ListedPath, check_inside, display_path, list_paths};
-use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
+use runi_io::source::{DELTA_LOG, DataFile, ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostics::run::{STATE_UNREADABLE, STORED_LABEL_LOST};
@@ -25,7 +25,7 @@ use runi_model::ir::{
     DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
     StorageFormat, UpstreamSink, is_bucket, is_interval_template,
 };
-use runi_model::location_pattern::is_same_location;
+use runi_model::location_pattern::{LocationPattern, is_same_location};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -410,7 +410,7 @@ impl FoundRows {
             Ok(DatasetRows::Known(mut rows)) => {
                 for found in &mut rows {
                     dataset.label_unmasked(found);
-                    found.environment.clone_from(&dataset.environment);
+                    found.environment = dataset.environment().map(str::to_owned);
                 }
                 return Ok(Some(rows));
             }
@@ -474,6 +474,9 @@ struct StoredRows {
     kind: RowsKind,
     /// See [`DatasetRead::environment`].
     environment: Option<String>,
+    /// Whether the source may read other rows than the state describes: another tool has changed
+    /// them, or the source selects an earlier version.
+    may_differ: bool,
     /// Only the rows with the current layout of a dataset have it.
     state: Option<DatasetState>,
     loads: Vec<LoadRecord>,
@@ -515,6 +518,7 @@ impl StoredRows {
             writer: writer.to_owned(),
             kind,
             environment: None,
+            may_differ: false,
             state: None,
             loads: Vec::new(),
             code_versions: Vec::new(),
@@ -564,11 +568,15 @@ impl StoredRows {
 
     fn oldest_runs(&self) -> OldestRuns {
         let runs = self.state.as_ref().map(DatasetState::oldest_runs);
-        let runs = runs.unwrap_or_default();
+        let mut runs = runs.unwrap_or_default();
 
         match (&self.environment, &self.kind) {
             // The state of the current rows covers the outdated ones too.
             (None, _) | (_, RowsKind::Outdated(..)) => runs,
+            (Some(environment), _) if self.may_differ => {
+                runs.add_unknown(environment);
+                runs
+            }
             (Some(environment), _) => runs.stored_in(environment),
         }
     }
@@ -703,7 +711,7 @@ impl RowSearch<'_> {
 
         if self.is_previous_output && connectors.own_copy(self.location).is_some() {
             let own = copies.next();
-            return found.read(own.as_ref().unwrap_or(&declared), lookup);
+            return found.read(own.as_ref().unwrap_or(&declared), Lookup::ExistingRows);
         }
 
         for copy in copies {
@@ -730,7 +738,7 @@ impl RowSearch<'_> {
             search: self,
             location: self.location.with_template(Some(path)),
             source: self.location.clone(),
-            environment: None,
+            outputs: None,
             writers,
         }
     }
@@ -880,22 +888,30 @@ struct DatasetRead<'a> {
     location: DataLocation,
     /// The location of the source, in the same environment.
     source: DataLocation,
-    /// The environment among whose `outputs` the location is. `None` for a declared location.
-    environment: Option<String>,
+    /// The redirect that has led to the location. `None` for a declared location.
+    outputs: Option<&'a OutputRedirect>,
     /// The sinks that write exactly this dataset.
     writers: Vec<&'a UpstreamSink>,
 }
 
-impl DatasetRead<'_> {
+impl<'a> DatasetRead<'a> {
+    /// The environment that has written the rows, for their [`OldestRuns`]. `None` for an input, and
+    /// if the reader has no `outputs` that could be promoted.
+    fn environment(&self) -> Option<&str> {
+        let is_promotable = self.search.options.connectors.outputs().is_some();
+        let declared = (is_promotable && self.search.is_written).then_some(OldestRuns::DECLARED);
+        self.outputs.map(|it| it.environment.as_str()).or(declared)
+    }
+
     /// An environment's own copy of the dataset.
-    fn redirected(&self, outputs: &OutputRedirect) -> Option<Self> {
+    fn redirected(&self, outputs: &'a OutputRedirect) -> Option<Self> {
         let location = outputs.of(&self.location);
 
         (location != self.location).then(|| Self {
             search: self.search,
             location,
             source: outputs.of(&self.source),
-            environment: Some(outputs.environment.clone()),
+            outputs: Some(outputs),
             writers: self.writers.clone(),
         })
     }
@@ -909,7 +925,7 @@ impl DatasetRead<'_> {
             search: self.search,
             location: DataLocation::new(trim_path(&self.location.path), StorageFormat::Delta),
             source: self.source.clone(),
-            environment: self.environment.clone(),
+            outputs: self.outputs,
             writers: self.writers.clone(),
         }))
     }
@@ -1040,13 +1056,15 @@ impl DatasetRead<'_> {
             .iter()
             .any(|state| !state.label_pending.is_empty());
         if has_rows || has_outdated_rows {
-            let without_state = || {
-                let (layout, kind) = (DatasetLayout::default(), RowsKind::of_path(path));
-                vec![StoredRows::new(path, layout, UNKNOWN_WRITER, kind)]
+            let mut found = match stored.state {
+                Some(state) => rows_of(state),
+                None => self.rows_without_state()?,
             };
-            return Ok(DatasetRows::Known(
-                stored.state.map_or_else(without_state, rows_of),
-            ));
+            for rows in &mut found {
+                rows.may_differ =
+                    stored.integrity != RowIntegrity::Intact || self.source.shape.as_of.is_some();
+            }
+            return Ok(DatasetRows::Known(found));
         }
         let exists = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
         Ok(if exists {
@@ -1056,12 +1074,42 @@ impl DatasetRead<'_> {
         })
     }
 
+    /// The rows at a location without a state. A directory has none of its own if each file that the
+    /// source reads belongs to a dataset inside of it.
+    fn rows_without_state(&self) -> Result<Vec<StoredRows>, StorageError> {
+        let (path, options) = (&self.location.path, self.search.options);
+
+        if let Some(outputs) = self
+            .outputs
+            .filter(|_| self.writers.is_empty() && path.ends_with('/'))
+        {
+            let declared = self.search.datasets.iter();
+            let copies =
+                declared.map(|it| outputs.of(&self.search.location.with_template(Some(it))));
+            let datasets: Vec<_> = copies.map(|it| LocationPattern::new(&it.path)).collect();
+            let is_in_dataset = |file: &DataFile| {
+                let file = LocationPattern::new(&file.name);
+                datasets.iter().any(|dataset| dataset.contains(&file))
+            };
+
+            let connector = options.connectors.get(&self.source)?;
+            let files = connector.existing_files(&listing_spec(&self.source, &options.root))?;
+            if files.iter().all(is_in_dataset) {
+                return Ok(Vec::new());
+            }
+        }
+
+        let (layout, kind) = (DatasetLayout::default(), RowsKind::of_path(path));
+        Ok(vec![StoredRows::new(path, layout, UNKNOWN_WRITER, kind)])
+    }
+
     /// For each file or table of an interval that the source reads, the intervals that have its path.
-    /// Empty unless the dataset [needs a state](Self::needs_state).
+    /// Empty unless the dataset [needs a state](Self::needs_state), or its age matters.
     fn interval_outputs(&self) -> Result<Vec<Vec<Interval>>, StorageError> {
         let (source, options) = (&self.source, self.search.options);
         let template = &self.location.path;
-        if !self.needs_state() || !is_interval_template(template) || source.format.is_database() {
+        let is_needed = self.needs_state() || self.outputs.is_some();
+        if !is_needed || !is_interval_template(template) || source.format.is_database() {
             return Ok(Vec::new());
         }
         outputs_of_intervals(template, source, options)

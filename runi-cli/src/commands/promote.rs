@@ -10,6 +10,7 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::run::Promotion;
 use runi_engine::runner::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
+use runi_io::connector::OutputRedirect;
 use runi_io::run_log::RunLog;
 use runi_lang::workspace::{MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
@@ -106,7 +107,7 @@ pub(super) fn exec(
     let plan = PromotionPlan::new(&request, &options)?;
     let promotions = plan.promotions();
     if !is_json && !promotions.is_empty() {
-        shell.print(&list(promotions));
+        shell.print(&list(promotions, options.connectors.outputs()));
     }
 
     let published = if args.yes {
@@ -170,7 +171,7 @@ fn environment_keys(
     }
 }
 
-fn list(promotions: &[Promotion<'_>]) -> String {
+fn list(promotions: &[Promotion<'_>], target: Option<&OutputRedirect>) -> String {
     let outputs = promotions.iter().flat_map(|promotion| {
         promotion
             .run
@@ -185,11 +186,14 @@ fn list(promotions: &[Promotion<'_>]) -> String {
             .sinks
             .iter()
             .find(|sink| sink.name == output.name)
-            .map_or("", |sink| &sink.location.path);
+            .map(|sink| match target {
+                Some(outputs) => outputs.of(&sink.location).path,
+                None => sink.location.path.clone(),
+            });
         vec![
             promotion.pipeline.slug.clone(),
             output.path.clone(),
-            to.to_owned(),
+            to.unwrap_or_default(),
             number(output.rows),
             promotion.run.started_at.clone(),
         ]

@@ -268,9 +268,8 @@ fn erased_rows_are_not_promoted_through_an_intermediate_environment() {
     space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
     let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
     space.runi(&erase).exits(0);
-    space.runi(&["promote", "--env", "bob", "--yes"]).exits(0);
 
-    let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
+    let rejected = space.runi(&["promote", "--env", "bob", "--yes"]).exits(1);
     rejected.stderr_has(&["before an erasure"]);
 }
 
@@ -429,6 +428,225 @@ fn adopted_rows_are_older_than_any_erasure_until_a_full_refresh() {
     let promote = ["promote", "--env", "alice", "--exclude", "load", "--yes"];
     space.runi(&promote).exits(0);
     assert!(!space.text("prod/out/report.csv").contains("1,10"));
+}
+
+/// `clean` copies the input to `out/d/clean.csv`, and `report` reads `source`.
+fn cleaned_sales(source: &str) -> Space {
+    let clean = copy("clean", "in/sales.csv", "out/d/clean.csv");
+    let space = layered(&(clean + &copy("report", source, "out/report.csv")));
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space
+}
+
+#[test]
+fn a_copy_that_another_tool_has_restored_has_no_age() {
+    let space = cleaned_sales("out/d/clean.csv");
+    erase_in_production(&space);
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+
+    space.write("dev/alice/out/d/clean.csv", "id,amount\n1,10\n");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn a_pattern_has_the_age_of_its_datasets_unless_it_matches_other_files() {
+    let space = cleaned_sales("out/d/*.csv");
+    erase_in_production(&space);
+    space.write("dev/alice/out/d/left.csv", "id,amount\n1,10\n");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    assert_report_is_rejected(&space, "clean");
+
+    std::fs::remove_file(space.path("dev/alice/out/d/left.csv")).unwrap();
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+}
+
+#[test]
+fn an_erasure_on_another_machine_is_found_in_the_datasets_that_it_has_changed() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+    assert_report_is_rejected(&space, "clean");
+
+    let overwrite = ["run", "clean", "--env", "prod", "--force"];
+    space.runi(&overwrite).exits(0);
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn the_erasure_of_a_table_is_stored_with_it() {
+    let space = merged_sales();
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+
+    let promote = ["promote", "report", "--env", "alice", "--exclude", "+load"];
+    let rejected = space.runi(&promote).exits(1);
+    rejected.stderr_has(&["before an erasure"]);
+}
+
+#[test]
+fn an_erasure_counts_whichever_environment_it_names() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--yes"];
+    space.runi(&erase).exits(0);
+
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn a_copy_at_the_declared_location_is_not_promoted_to_an_unrelated_environment() {
+    let space = cleaned_sales("out/d/clean.csv");
+    let unrelated = "[env.prod]\n\n[env.eu]\noutputs = \"eu\"";
+    space.replace("Runi.toml", "[env.prod]\noutputs = \"prod\"", unrelated);
+    space.runi(&["run", "clean", "--env", "prod"]).exits(0);
+    space.runi(&["run", "clean", "--env", "eu"]).exits(0);
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "eu", "--yes"];
+    space.runi(&erase).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+    let promote = |target| space.runi(&["promote", "--env", "alice", "--to", target]);
+    promote("eu").exits(1).stderr_has(&["before an erasure"]);
+    promote("prod").exits(0);
+}
+
+#[test]
+fn an_earlier_version_of_a_table_has_no_age_and_does_not_stop_an_erasure() {
+    let load =
+        copy("load", "in/sales.csv", "out/sales").replace("@sink(type=csv", "@sink(type=delta");
+    let report = copy("report", "out/sales", "out/report.csv")
+        .replace("@source(type=csv", "@source(type=delta, version=0");
+    let space = layered(&(load + &report));
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&["run", "load", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "load");
+}
+
+#[test]
+fn files_of_intervals_have_no_age_without_their_state() {
+    let daily = copy("daily", "in/sales.csv", "out/days/${start}.csv")
+        .replace("  @sink", "  @interval(day)\n  @sink");
+    let space = layered(&(daily + &copy("report", "out/days/*.csv", "out/report.csv")));
+    let load = |environment, day| {
+        let run = [
+            "run",
+            "daily",
+            "--env",
+            environment,
+            "--start",
+            day,
+            "--end",
+            day,
+        ];
+        space.runi(&run).exits(0);
+    };
+    load("prod", "2026-01-01");
+    load("alice", "2026-01-01");
+    erase_in_production(&space);
+
+    lose_state(&space, "days/2026-01-01.csv");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_report_is_rejected(&space, "daily");
+
+    load("alice", "2026-01-02");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    assert_report_is_rejected(&space, "daily");
+}
+
+#[test]
+fn a_previous_output_has_no_age_without_its_state() {
+    let union = "  @source(type=previous, sink=seen, contract=Sale) as known\n  @step(name=All)\n    \
+         @do  select * from sales union select * from known\n  @sink(name=seen, ";
+    let space =
+        layered(&copy("report", "in/sales.csv", "out/report.csv").replace("  @sink(", union));
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    lose_state(&space, "report.csv");
+    space.runi(&["run", "--env", "alice", "--adopt"]).exits(0);
+
+    let rejected = space.runi(&["promote", "--env", "alice"]).exits(1);
+    rejected.stderr_has(&["before an erasure"]);
+}
+
+#[test]
+fn replayed_records_have_no_age() {
+    let quarantine = "  @sink(type=delta, mode=append, path=\"out/bad\", on=invalid)\n";
+    let load = copy("load", "in/*.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=append")
+        .replace(") as sales", ", since=last) as sales");
+    let report = copy("report", "out/sales", "out/report.csv")
+        .replace("@source(type=csv", "@source(type=delta");
+    let space = layered(&(load + quarantine + &report));
+    let rule = "  @rule \"is recent\": id > 1\n  @owner";
+    space.replace("contracts/sale.contract", "  @owner", rule);
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&["run", "load", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+
+    space.replace("contracts/sale.contract", rule, "  @owner");
+    std::fs::remove_dir_all(space.path("dev/alice/out/sales")).unwrap();
+    let replay = ["replay", "load", "--unchanged", "--env", "alice"];
+    space.runi(&replay).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+    assert_report_is_rejected(&space, "load");
+}
+
+#[test]
+fn a_table_command_finds_the_copy_of_an_environment_from_another_directory() {
+    let space = merged_sales();
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+
+    let history = ["table", "history", "out/sales", "--env", "prod"];
+    space
+        .runi(&[&["-C", "in/.."], &history[..]].concat())
+        .exits(0);
+}
+
+#[test]
+fn a_note_suggests_a_command_for_the_environment_of_its_run() {
+    let load = copy("load", "in/*.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=delta, mode=append")
+        .replace(") as sales", ", since=last) as sales");
+    let space = layered(&load);
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    let step = "  @step(name=Large)\n    @do  keep where amount > 0\n  @sink";
+    space.replace("features/sales.dsl", "  @sink", step);
+    space.write("in/later.csv", "id,amount\n4,40\n");
+
+    let done = space.runi(&["run", "--env", "alice"]).exits(0);
+
+    done.stdout_has(&["`runi run load --full-refresh --env alice`"]);
+}
+
+#[test]
+fn a_fault_in_the_promoted_environment_is_repaired_there() {
+    let load =
+        copy("load", "in/sales.csv", "out/sales").replace("@sink(type=csv", "@sink(type=delta");
+    let report = copy("report", "out/sales", "out/report.csv")
+        .replace("@source(type=csv", "@source(type=delta");
+    let space = layered(&(load + &report));
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    std::fs::remove_dir_all(space.path("dev/alice/out/sales/_delta_log/_runi")).unwrap();
+
+    let failed = space.runi(&["promote", "--env", "alice"]).exits(1);
+
+    failed.stderr_has(&["`runi run load --full-refresh --env alice`"]);
 }
 
 #[test]

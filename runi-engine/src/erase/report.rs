@@ -113,16 +113,15 @@ impl ErasureReport {
     }
 }
 
-/// When the last erasure in an environment ended, in RFC 3339. For a killed one, when it began to
-/// delete.
+/// When the last erasure in the log ended, in RFC 3339. For a killed one, when it began to delete.
+/// Its environment does not matter, because environments share inputs and declared locations.
 ///
 /// # Errors
 /// When the log exists, but cannot be read.
-pub(crate) fn last_erasure(root: &Path, environment: &str) -> Result<Option<String>, EngineError> {
+pub(crate) fn last_erasure(root: &Path) -> Result<Option<String>, EngineError> {
     #[derive(Deserialize)]
     struct Record {
         recorded_at: String,
-        environment: String,
     }
 
     let path = runi_state::readable_path(root, LOG)?;
@@ -134,8 +133,7 @@ pub(crate) fn last_erasure(root: &Path, environment: &str) -> Result<Option<Stri
     // A full disk can leave half a line.
     let lines = log.split(|byte| *byte == b'\n');
     let records = lines.filter_map(|line| serde_json::from_slice::<Record>(line).ok());
-    let own = records.filter(|record| record.environment == environment);
-    Ok(own.map(|record| record.recorded_at).max())
+    Ok(records.map(|record| record.recorded_at).max())
 }
 
 /// Durably adds a record to `.runi/erasures.jsonl`.

@@ -136,6 +136,10 @@ pub(crate) fn dataset_spec_with_code(
     let mut oldest_runs = OldestRuns::default();
     if let Some(outputs) = options.connectors.outputs() {
         oldest_runs.add(&outputs.environment, &rfc3339(chrono::Utc::now()));
+        // Replayed records can come from a file, which has no age.
+        if !options.replayed.is_empty() {
+            oldest_runs.add_unknown(&outputs.environment);
+        }
     }
 
     DatasetSpec {

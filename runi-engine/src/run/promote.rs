@@ -8,12 +8,12 @@ use super::datasets::dataset_spec;
 use super::evidence::batch_evidence;
 use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times, unordered_rows};
-use crate::erase::last_erasure;
 use crate::error::EngineError;
 use crate::labels::{StoredSources, check_sources};
 use crate::quarantine;
 use crate::status::{InputVersions, find_dataset_in};
 use chrono::{DateTime, Utc};
+use runi_io::StorageError;
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{Connectors, OutputRedirect, contract_of};
 use runi_io::dataset::{BatchEvidence, DatasetSpec, OldestRuns};
@@ -24,6 +24,7 @@ use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::ir::{Pipeline, RowRoute, SinkNode};
 use runi_model::record::RunRecord;
+use runi_model::text::{rewrite_commands, shell_word};
 use runi_sql::DataFusionSinkQueries;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,23 +102,46 @@ impl Promotion<'_> {
             )));
         }
 
-        if self.may_have_erased_rows(options)? {
-            return Ok(Some(format!(
-                "`{name}` or its upstream ran in `{source_env}` before an erasure in \
-                 `{target_env}`, so its outputs may contain erased rows; run `{name}` in \
-                 `{target_env}`, or recompute them: \
-                 `runi run +{name} --env {source_env} --full-refresh`"
-            )));
-        }
         Ok(None)
     }
 
-    /// Whether an output derives from a run before the last erasure in the target environment.
-    fn may_have_erased_rows(&self, options: &RunOptions) -> Result<bool, EngineError> {
-        let target = &self.pipeline.environment;
-        let Some(erased_at) = last_erasure(&options.root, target)? else {
-            return Ok(false);
-        };
+    /// When an erasure last changed the target's copy of an output or of an upstream dataset.
+    ///
+    /// # Errors
+    ///
+    /// If the state of one of them cannot be read.
+    pub(crate) fn last_erasure(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
+        let pipeline = &self.pipeline;
+        let upstream = pipeline.sources().flat_map(|(node, source)| {
+            let sinks = pipeline.sinks_read_by(node.id);
+            sinks.map(|sink| source.location.with_template(Some(&sink.path)))
+        });
+
+        let mut last = None;
+        for location in pipeline
+            .sinks
+            .iter()
+            .map(SinkNode::dataset_location)
+            .chain(upstream)
+        {
+            let dataset = find_dataset_in(&location, &options.connectors, &options.root)?;
+            last = last.max(dataset.and_then(|dataset| dataset.state?.erased_at));
+        }
+        Ok(last)
+    }
+
+    /// Explains the conflict if an output may derive from a run before `erased_at`.
+    ///
+    /// # Errors
+    ///
+    /// If the state of an output cannot be read.
+    pub(crate) fn erasure_conflict(
+        &self,
+        erased_at: &str,
+        options: &RunOptions,
+    ) -> Result<Option<String>, EngineError> {
+        let (name, target) = (&self.pipeline.slug, &self.pipeline.environment);
+        let source = &self.redirect.environment;
 
         let mut runs = OldestRuns::default();
         for sink in &self.pipeline.sinks {
@@ -128,7 +152,15 @@ impl Promotion<'_> {
         let mut imported = runs
             .iter()
             .filter(|(name, _)| name != target && !is_base_of_target(name, options));
-        Ok(imported.any(|(_, started_at)| started_at <= erased_at.as_str()))
+        Ok(imported
+            .any(|(_, started_at)| started_at <= erased_at)
+            .then(|| {
+                format!(
+                    "`{name}` or its upstream ran in `{source}` before an erasure, or read rows of \
+                 unknown age, so its outputs may contain erased rows; run `{name}` in `{target}`, \
+                 or recompute them: `runi run +{name} --env {source} --full-refresh`"
+                )
+            }))
     }
 
     /// The oldest runs that an output in the source environment derives from.
@@ -183,7 +215,17 @@ impl Promotion<'_> {
             connectors: self.source_connectors(options),
             ..options.clone()
         };
-        check_sources(&self.pipeline, &source_options)
+
+        // The commands that other errors suggest are for the target environment.
+        check_sources(&self.pipeline, &source_options).map_err(|error| {
+            let environment = shell_word(&self.redirect.environment);
+            let in_source = |command: &str| format!("{command} --env {environment}");
+            EngineError::Storage(StorageError::External {
+                code: error.code(),
+                category: error.category(),
+                message: rewrite_commands(&error.to_string(), in_source),
+            })
+        })
     }
 
     /// Stages the outputs at their destination, where they stay invisible until [`Self::commit`].
@@ -374,10 +416,11 @@ impl Promotion<'_> {
 
 /// `options` are those of the target environment.
 fn is_base_of_target(environment: &str, options: &RunOptions) -> bool {
-    let mut bases = options
-        .connectors
-        .outputs()
-        .into_iter()
-        .flat_map(|it| &it.bases);
+    let outputs = options.connectors.outputs();
+    if environment == OldestRuns::DECLARED {
+        return outputs.is_none_or(|it| !it.hides_declared);
+    }
+
+    let mut bases = outputs.into_iter().flat_map(|it| &it.bases);
     bases.any(|base| base.environment == environment)
 }

@@ -1,5 +1,6 @@
 //! Decides which runs of one environment are promoted to another, and commits their outputs.
 
+use crate::erase::last_erasure;
 use crate::error::EngineError;
 use crate::run::{Promotion, RunOptions};
 use runi_io::connector::OutputRedirect;
@@ -74,12 +75,29 @@ impl<'a> PromotionPlan<'a> {
         for promotion in &promotions {
             conflicts.extend(promotion.conflict(options)?);
         }
-        conflicts.dedup();
-        if !conflicts.is_empty() {
-            return Err(PromotionError::Conflicts(conflicts));
-        }
+        reject_conflicts(conflicts)?;
 
-        Ok(Self { promotions })
+        let plan = Self { promotions };
+        plan.check_erasures(options)?;
+        Ok(plan)
+    }
+
+    /// Rejects outputs that may have rows from before an erasure. The log has the erasures of this
+    /// machine, and the target's datasets have those of clusters and of other users.
+    fn check_erasures(&self, options: &RunOptions) -> Result<(), PromotionError> {
+        let mut erased_at = last_erasure(&options.root)?;
+        for promotion in &self.promotions {
+            erased_at = erased_at.max(promotion.last_erasure(options)?);
+        }
+        let Some(erased_at) = erased_at else {
+            return Ok(());
+        };
+
+        let mut conflicts = Vec::new();
+        for promotion in &self.promotions {
+            conflicts.extend(promotion.erasure_conflict(&erased_at, options)?);
+        }
+        reject_conflicts(conflicts)
     }
 
     /// The promotions, in the order of the pipelines.
@@ -91,21 +109,32 @@ impl<'a> PromotionPlan<'a> {
     /// Commits the outputs with the state of their datasets, and returns the new run records.
     ///
     /// # Errors
-    /// If an output cannot be staged, in which case nothing is committed. If a commit fails,
-    /// the scenarios before it stay committed.
-    pub fn execute(&self, options: &RunOptions) -> Result<Vec<RunRecord>, EngineError> {
+    /// If an output cannot be staged or an erasure has outdated it, in which case nothing is
+    /// committed. If a commit fails, the scenarios before it stay committed.
+    pub fn execute(&self, options: &RunOptions) -> Result<Vec<RunRecord>, PromotionError> {
         let staged = self
             .promotions
             .iter()
             .map(|promotion| promotion.stage(options))
             .collect::<Result<Vec<_>, _>>()?;
 
+        // Staging takes time. From now on, its locks keep erasures away from the outputs.
+        self.check_erasures(options)?;
+
         self.promotions
             .iter()
             .zip(staged)
-            .map(|(promotion, staged)| promotion.commit(staged, options))
+            .map(|(promotion, staged)| Ok(promotion.commit(staged, options)?))
             .collect()
     }
+}
+
+fn reject_conflicts(mut conflicts: Vec<String>) -> Result<(), PromotionError> {
+    conflicts.dedup();
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    Err(PromotionError::Conflicts(conflicts))
 }
 
 impl<'a> PromotionRequest<'a> {

@@ -97,6 +97,10 @@ pub struct DatasetState {
     masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     erasure: Option<Erasure>,
+    /// When an erasure last removed rows, in RFC 3339. It survives overwrites and restores, and tells
+    /// machines that do not have the erasure log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erased_at: Option<String>,
     #[serde(default, skip_serializing_if = "LabelPendingIntervals::is_empty")]
     pub label_pending: LabelPendingIntervals,
     /// The columns that are null in some rows, because they were added after those were loaded.

@@ -15,6 +15,9 @@ const UNKNOWN_START: &str = "1970-01-01T00:00:00Z";
 pub struct OldestRuns(BTreeMap<String, String>);
 
 impl OldestRuns {
+    /// Stands for the environments without `outputs`, which share the declared locations.
+    pub const DECLARED: &str = "(declared)";
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -28,12 +31,18 @@ impl OldestRuns {
         }
     }
 
-    /// The runs of rows that are stored in `environment`. If none of them is from there, the rows
-    /// have lost their state or never had one, and count as older than any erasure.
+    /// Records that some rows in `environment` have an unknown age, and so may predate any erasure.
+    pub fn add_unknown(&mut self, environment: &str) {
+        self.add(environment, UNKNOWN_START);
+    }
+
+    /// The runs of rows that are stored in `environment`. If none of them is from there, the age of
+    /// the rows is unknown.
     #[must_use]
     pub fn stored_in(mut self, environment: &str) -> Self {
-        let oldest = self.0.entry(environment.to_owned());
-        oldest.or_insert_with(|| UNKNOWN_START.to_owned());
+        if !self.0.contains_key(environment) {
+            self.add_unknown(environment);
+        }
         self
     }
 

@@ -4,6 +4,7 @@ use super::{
     DatasetLayout, DatasetSpec, DatasetState, Fingerprint, Resolution, RowIntegrity, StateConflict,
     StoredDataset, ValueRanges, WriterState,
 };
+use crate::run_log::rfc3339;
 use runi_model::interval::Period;
 use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,7 @@ impl DatasetState {
             revision: self.revision,
             intervals: periods.reduce(Period::hull),
         });
+        self.erased_at = Some(rfc3339(chrono::Utc::now()));
         self.forget_value_ranges();
 
         let data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
@@ -89,6 +91,8 @@ impl DatasetState {
         if newer.erasure.is_some() && newer.erasure != self.erasure {
             self.erasure = Some(Erasure::Undone);
         }
+
+        self.erased_at = self.erased_at.take().max(newer.erased_at.clone());
 
         // Readers may have seen the commits that are undone.
         self.revision = self.revision.max(newer.revision);

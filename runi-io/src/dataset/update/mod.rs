@@ -477,11 +477,12 @@ impl StateUpdate {
             if spec.is_per_interval && spec.resolution == Resolution::FullRefresh {
                 state.oldest_pending_runs.merge(&earlier);
             }
-        } else if self.baseline.has_rows && state.oldest_runs.is_empty() {
-            // Rows without an age remain, as after `--adopt` has replaced a lost state.
+        } else if self.baseline.has_rows
+            && (state.oldest_runs.is_empty() || self.baseline.is_modified())
+        {
+            // Rows remain that the state does not describe, as after `--adopt`.
             for (environment, _) in spec.oldest_runs.iter() {
-                let unknown = OldestRuns::default().stored_in(environment);
-                state.oldest_runs.merge(&unknown);
+                state.oldest_runs.add_unknown(environment);
             }
         }
 
@@ -745,6 +746,7 @@ impl StateUpdate {
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             erasure: None,
+            erased_at: None,
             label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
             row_count: (!self.baseline.has_rows).then_some(0),
