@@ -1079,14 +1079,12 @@ impl<'a> DatasetRead<'a> {
     fn rows_without_state(&self) -> Result<Vec<StoredRows>, StorageError> {
         let (path, options) = (&self.location.path, self.search.options);
 
-        if let Some(outputs) = self
-            .outputs
-            .filter(|_| self.writers.is_empty() && path.ends_with('/'))
-        {
+        if let Some(outputs) = self.outputs.filter(|_| !self.location.format.is_table()) {
             let declared = self.search.datasets.iter();
             let copies =
                 declared.map(|it| outputs.of(&self.search.location.with_template(Some(it))));
-            let datasets: Vec<_> = copies.map(|it| LocationPattern::new(&it.path)).collect();
+            let nested = copies.filter(|it| !is_same_location(&it.path, path));
+            let datasets: Vec<_> = nested.map(|it| LocationPattern::new(&it.path)).collect();
             let is_in_dataset = |file: &DataFile| {
                 let file = LocationPattern::new(&file.name);
                 datasets.iter().any(|dataset| dataset.contains(&file))

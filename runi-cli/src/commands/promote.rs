@@ -97,8 +97,10 @@ pub(super) fn exec(
     )?;
 
     let records = RunLog::at(&root).records()?;
+    let all = workspace::compilable(&target)?;
     let request = PromotionRequest {
         pipelines: &selected.pipelines,
+        workspace: &all,
         records: &records,
         source: &source,
         source_keys: environment_keys(global, &from, &selected.pipelines),

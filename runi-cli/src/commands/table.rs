@@ -198,19 +198,8 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
 
 /// Redirects a table into an environment's output location, unless it is already there.
 fn redirect_table(location: &OutputRedirect, given: &Path, root: &Path) -> PathBuf {
-    // Usually only the environment's copy exists, so only a part of the path can be resolved.
-    let resolve = |ancestor: &Path| {
-        let existing = Path::new(".").join(ancestor).canonicalize().ok()?;
-        Some(existing.join(given.strip_prefix(ancestor).ok()?))
-    };
-    let is_local = scheme(&given.to_string_lossy()).is_none();
-    let real = given.ancestors().filter(|_| is_local).find_map(resolve);
-    let real = real.unwrap_or_else(|| given.to_owned());
-    let real_root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
-
-    let inside = real
-        .strip_prefix(real_root)
-        .unwrap_or(given)
+    let inside = path_in_workspace(given, root)
+        .unwrap_or_else(|| given.to_owned())
         .to_string_lossy()
         .replace('\\', "/");
     if Path::new(&*inside).starts_with(&location.path) {
@@ -227,6 +216,28 @@ fn redirect_table(location: &OutputRedirect, given: &Path, root: &Path) -> PathB
     } else {
         root.join(own)
     }
+}
+
+/// A local path relative to the workspace. Links inside of the workspace are not resolved, because
+/// runs redirect a path as it is declared.
+fn path_in_workspace(path: &Path, root: &Path) -> Option<PathBuf> {
+    if scheme(&path.to_string_lossy()).is_some() {
+        return None;
+    }
+
+    let root = root.canonicalize().ok()?;
+    let path = std::path::absolute(path).ok()?;
+    let is_root = |ancestor: &&Path| ancestor.canonicalize().is_ok_and(|real| real == root);
+    let inside = match path.ancestors().find(is_root) {
+        Some(ancestor) => path.strip_prefix(ancestor).ok()?.to_owned(),
+        None => path
+            .canonicalize()
+            .ok()?
+            .strip_prefix(&root)
+            .ok()?
+            .to_owned(),
+    };
+    Some(inside)
 }
 
 fn history(args: &HistoryArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {

@@ -452,16 +452,18 @@ fn a_copy_that_another_tool_has_restored_has_no_age() {
 
 #[test]
 fn a_pattern_has_the_age_of_its_datasets_unless_it_matches_other_files() {
-    let space = cleaned_sales("out/d/*.csv");
-    erase_in_production(&space);
-    space.write("dev/alice/out/d/left.csv", "id,amount\n1,10\n");
-    space.runi(&["run", "--env", "alice"]).exits(0);
-    assert_report_is_rejected(&space, "clean");
+    for source in ["out/d/*.csv", "out/d", "out/d/"] {
+        let space = cleaned_sales(source);
+        erase_in_production(&space);
+        space.write("dev/alice/out/d/left.csv", "id,amount\n1,10\n");
+        space.runi(&["run", "--env", "alice"]).exits(0);
+        assert_report_is_rejected(&space, "clean");
 
-    std::fs::remove_file(space.path("dev/alice/out/d/left.csv")).unwrap();
-    space.runi(&["run", "--env", "alice"]).exits(0);
-    space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
-    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+        std::fs::remove_file(space.path("dev/alice/out/d/left.csv")).unwrap();
+        space.runi(&["run", "--env", "alice"]).exits(0);
+        space.runi(&["promote", "--env", "alice", "--yes"]).exits(0);
+        assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+    }
 }
 
 #[test]
@@ -475,6 +477,39 @@ fn an_erasure_on_another_machine_is_found_in_the_datasets_that_it_has_changed() 
     let overwrite = ["run", "clean", "--env", "prod", "--force"];
     space.runi(&overwrite).exits(0);
     assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn an_erasure_is_found_in_a_dataset_that_the_promoted_scenario_does_not_read() {
+    let space = cleaned_sales("in/sales.csv");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[cfg(unix)]
+#[test]
+fn an_erasure_during_a_promotion_stops_it() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+
+    // The plan reads an empty log from a pipe, which a log with an erasure replaces meanwhile.
+    let (log, later) = (space.path(".runi/erasures.jsonl"), space.path("later"));
+    space.write("later", r#"{"recorded_at":"2999-01-01T00:00:00.000Z"}"#);
+    let created = std::process::Command::new("mkfifo").arg(&log).status();
+    assert!(created.unwrap().success());
+    std::thread::spawn(move || {
+        let _pipe = std::fs::File::options().write(true).open(&log).unwrap();
+        std::fs::rename(later, log).unwrap();
+    });
+
+    let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
+
+    let planned = rejected.stdout_has(&["prod/out/report.csv"]);
+    planned.stderr_has(&["before an erasure at 2999-01-01"]);
+    assert!(!space.exists("prod/out/report.csv"));
 }
 
 #[test]
@@ -580,6 +615,13 @@ fn a_previous_output_has_no_age_without_its_state() {
     space.runi(&["run", "--env", "alice", "--adopt"]).exits(0);
 
     let rejected = space.runi(&["promote", "--env", "alice"]).exits(1);
+    rejected.stderr_has(&["reads its previous output, so it must run in `prod`"]);
+
+    let export = copy("export", "out/report.csv", "out/export.csv");
+    space.write("features/export.dsl", format!("Feature: Export\n{export}"));
+    space.runi(&["run", "export", "--env", "alice"]).exits(0);
+    let promote = ["promote", "--env", "alice", "--exclude", "report"];
+    let rejected = space.runi(&promote).exits(1);
     rejected.stderr_has(&["before an erasure"]);
 }
 
@@ -616,6 +658,18 @@ fn a_table_command_finds_the_copy_of_an_environment_from_another_directory() {
     space
         .runi(&[&["-C", "in/.."], &history[..]].concat())
         .exits(0);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_table_command_redirects_a_link_as_a_run_does() {
+    let space = merged_sales();
+    std::fs::create_dir(space.path("disk")).unwrap();
+    std::os::unix::fs::symlink("disk", space.path("out")).unwrap();
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+
+    let history = ["table", "history", "out/sales", "--env", "prod"];
+    space.runi(&history).exits(0);
 }
 
 #[test]

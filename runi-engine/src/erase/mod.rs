@@ -22,7 +22,7 @@ mod subject;
 mod targets;
 
 pub use matcher::SubjectMatcher;
-pub(crate) use report::last_erasure;
+pub(crate) use report::last_logged_erasure;
 pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetReport};
 
 use crate::error::EngineError;

@@ -118,7 +118,7 @@ impl ErasureReport {
 ///
 /// # Errors
 /// When the log exists, but cannot be read.
-pub(crate) fn last_erasure(root: &Path) -> Result<Option<String>, EngineError> {
+pub(crate) fn last_logged_erasure(root: &Path) -> Result<Option<String>, EngineError> {
     #[derive(Deserialize)]
     struct Record {
         recorded_at: String,

@@ -84,6 +84,13 @@ impl Promotion<'_> {
             return Ok(Some(why));
         }
 
+        if self.pipeline.reads_previous() {
+            return Ok(Some(format!(
+                "`{name}` reads its previous output, so it must run in `{target_env}`: \
+                 `runi run {name} --env {target_env}`"
+            )));
+        }
+
         let upstream = self.sources(options)?.loads;
         let batch = identity(&self.pipeline, &options.root, &upstream, &self.run.inputs)?;
         if self.run.batch.is_none() || batch != self.run.batch {
@@ -105,31 +112,6 @@ impl Promotion<'_> {
         Ok(None)
     }
 
-    /// When an erasure last changed the target's copy of an output or of an upstream dataset.
-    ///
-    /// # Errors
-    ///
-    /// If the state of one of them cannot be read.
-    pub(crate) fn last_erasure(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
-        let pipeline = &self.pipeline;
-        let upstream = pipeline.sources().flat_map(|(node, source)| {
-            let sinks = pipeline.sinks_read_by(node.id);
-            sinks.map(|sink| source.location.with_template(Some(&sink.path)))
-        });
-
-        let mut last = None;
-        for location in pipeline
-            .sinks
-            .iter()
-            .map(SinkNode::dataset_location)
-            .chain(upstream)
-        {
-            let dataset = find_dataset_in(&location, &options.connectors, &options.root)?;
-            last = last.max(dataset.and_then(|dataset| dataset.state?.erased_at));
-        }
-        Ok(last)
-    }
-
     /// Explains the conflict if an output may derive from a run before `erased_at`.
     ///
     /// # Errors
@@ -149,18 +131,18 @@ impl Promotion<'_> {
         }
 
         // A run in the target would read the outputs of the target and its bases as well.
-        let mut imported = runs
-            .iter()
-            .filter(|(name, _)| name != target && !is_base_of_target(name, options));
-        Ok(imported
-            .any(|(_, started_at)| started_at <= erased_at)
-            .then(|| {
-                format!(
-                    "`{name}` or its upstream ran in `{source}` before an erasure, or read rows of \
-                 unknown age, so its outputs may contain erased rows; run `{name}` in `{target}`, \
-                 or recompute them: `runi run +{name} --env {source} --full-refresh`"
-                )
-            }))
+        let mut imported = runs.iter().filter(|(environment, _)| {
+            environment != target && !is_readable_by_target(environment, options)
+        });
+        if imported.all(|(_, started_at)| started_at > erased_at) {
+            return Ok(None);
+        }
+
+        Ok(Some(format!(
+            "`{name}` or its upstream ran in `{source}` before an erasure at {erased_at}, or read \
+             rows of unknown age, so its outputs may contain erased rows; run `{name}` in \
+             `{target}`, or recompute them: `runi run +{name} --env {source} --full-refresh`"
+        )))
     }
 
     /// The oldest runs that an output in the source environment derives from.
@@ -195,7 +177,7 @@ impl Promotion<'_> {
         };
 
         for (name, started_at) in self.oldest_runs(sink, options)?.iter() {
-            if is_base_of_target(name, options) {
+            if is_readable_by_target(name, options) {
                 promoted.add(name, started_at);
             } else {
                 promoted.add(&target.environment, started_at);
@@ -414,8 +396,9 @@ impl Promotion<'_> {
     }
 }
 
-/// `options` are those of the target environment.
-fn is_base_of_target(environment: &str, options: &RunOptions) -> bool {
+/// Whether the target's sources fall back to the outputs of `environment`. `options` are those of
+/// the target.
+fn is_readable_by_target(environment: &str, options: &RunOptions) -> bool {
     let outputs = options.connectors.outputs();
     if environment == OldestRuns::DECLARED {
         return outputs.is_none_or(|it| !it.hides_declared);

@@ -1,13 +1,14 @@
 //! Decides which runs of one environment are promoted to another, and commits their outputs.
 
-use crate::erase::last_erasure;
+use crate::erase::last_logged_erasure;
 use crate::error::EngineError;
 use crate::run::{Promotion, RunOptions};
-use runi_io::connector::OutputRedirect;
+use runi_io::StorageError;
+use runi_io::connector::{OutputRedirect, StateTarget, StoredState};
 use runi_io::secret::SecretOrigins;
 use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
-use runi_model::ir::Pipeline;
+use runi_model::ir::{DataLocation, Pipeline};
 use runi_model::record::{RunRecord, RunStatus};
 use std::collections::BTreeSet;
 
@@ -16,6 +17,8 @@ use std::collections::BTreeSet;
 pub struct PromotionRequest<'a> {
     /// Compiled for the target environment, in dependency order.
     pub pipelines: &'a [Pipeline],
+    /// All scenarios of the workspace, whose datasets may have recorded an erasure.
+    pub workspace: &'a [Pipeline],
     /// The run log, oldest first.
     pub records: &'a [RunRecord],
     /// Where the source environment writes its outputs.
@@ -58,6 +61,8 @@ pub enum PromotionError {
 #[derive(Debug)]
 pub struct PromotionPlan<'a> {
     promotions: Vec<Promotion<'a>>,
+    /// See [`PromotionRequest::workspace`].
+    workspace: &'a [Pipeline],
 }
 
 impl<'a> PromotionPlan<'a> {
@@ -77,7 +82,10 @@ impl<'a> PromotionPlan<'a> {
         }
         reject_conflicts(conflicts)?;
 
-        let plan = Self { promotions };
+        let plan = Self {
+            promotions,
+            workspace: request.workspace,
+        };
         plan.check_erasures(options)?;
         Ok(plan)
     }
@@ -85,11 +93,12 @@ impl<'a> PromotionPlan<'a> {
     /// Rejects outputs that may have rows from before an erasure. The log has the erasures of this
     /// machine, and the target's datasets have those of clusters and of other users.
     fn check_erasures(&self, options: &RunOptions) -> Result<(), PromotionError> {
-        let mut erased_at = last_erasure(&options.root)?;
-        for promotion in &self.promotions {
-            erased_at = erased_at.max(promotion.last_erasure(options)?);
+        if self.promotions.is_empty() {
+            return Ok(());
         }
-        let Some(erased_at) = erased_at else {
+
+        let logged = last_logged_erasure(&options.root)?;
+        let Some(erased_at) = logged.max(self.last_stored_erasure(options)?) else {
             return Ok(());
         };
 
@@ -98,6 +107,37 @@ impl<'a> PromotionPlan<'a> {
             conflicts.extend(promotion.erasure_conflict(&erased_at, options)?);
         }
         reject_conflicts(conflicts)
+    }
+
+    /// When an erasure last changed a dataset of the target or of its bases.
+    ///
+    /// A promotion must not depend on systems that it does not use. So the other databases are left
+    /// out, and so are the other datasets whose state cannot be read.
+    fn last_stored_erasure(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
+        let mut used = BTreeSet::new();
+        for Promotion { pipeline, .. } in &self.promotions {
+            let upstream = pipeline.upstream_sinks.iter();
+            used.extend(upstream.map(|(_, sink)| sink.path.clone()));
+            used.extend(pipeline.sinks.iter().map(|it| it.dataset_location().path));
+        }
+
+        let mut last = None;
+        for sink in self.workspace.iter().flat_map(|pipeline| &pipeline.sinks) {
+            let declared = sink.dataset_location();
+            let is_used = used.contains(&declared.path);
+            if !is_used && declared.format.is_database() {
+                continue;
+            }
+
+            for copy in options.connectors.read_locations(&declared).iter() {
+                match stored_erasure(copy, options) {
+                    Ok(erased_at) => last = last.max(erased_at),
+                    Err(error) if is_used => return Err(error.into()),
+                    Err(error) => tracing::warn!("cannot look for erasures: {error}"),
+                }
+            }
+        }
+        Ok(last)
     }
 
     /// The promotions, in the order of the pipelines.
@@ -126,6 +166,26 @@ impl<'a> PromotionPlan<'a> {
             .zip(staged)
             .map(|(promotion, staged)| Ok(promotion.commit(staged, options)?))
             .collect()
+    }
+}
+
+/// The [`DatasetState::erased_at`](runi_io::dataset::DatasetState::erased_at) of one location.
+fn stored_erasure(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Option<String>, StorageError> {
+    let Some(store) = options.connectors.get(location)?.state() else {
+        return Ok(None);
+    };
+
+    let target = StateTarget {
+        root: &options.root,
+        location,
+    };
+    match store.read_state(&target) {
+        Ok(StoredState::Found(state)) => Ok(state.erased_at),
+        Ok(_) | Err(StorageError::NoInput { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

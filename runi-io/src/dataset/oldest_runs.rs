@@ -1,6 +1,6 @@
 //! The age of the rows in an environment's outputs.
 //!
-//! An erasure only reaches one environment. Rows that another one has read before it survive there in
+//! An erasure only changes the outputs of one environment. Rows that another one has read before it survive there in
 //! copies and incremental tables, however recently those were written.
 
 use serde::{Deserialize, Serialize};

@@ -40,7 +40,9 @@ impl DatasetState {
             revision: self.revision,
             intervals: periods.reduce(Period::hull),
         });
-        self.erased_at = Some(rfc3339(chrono::Utc::now()));
+        // The clock of the last erasure may have been ahead of this one.
+        let now = rfc3339(chrono::Utc::now());
+        self.erased_at = self.erased_at.take().max(Some(now));
         self.forget_value_ranges();
 
         let data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
