@@ -5,6 +5,7 @@ The change affects one row in a hundred, in three scenarios: two that keep all r
 
 import argparse
 import json
+import mmap
 import shutil
 import statistics
 import subprocess
@@ -60,8 +61,22 @@ def write_workspace(root, rows):
     (root / "features/sales.dsl").write_text(FEATURE.replace("amount * 2", "amount * 2 + if(id % 100 = 0, 100, 0)"))
 
 
+def prefault(size=2 << 30):
+    """Touches and frees memory, so that the next process gets pages that the host has already mapped.
+
+    A virtual machine with free page reporting returns idle pages to its host. Touching them again can cost seconds per GiB, which
+    would be charged to whichever command needs more memory than the previous one.
+    """
+    with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as memory:
+        if hasattr(mmap, "MADV_HUGEPAGE"):
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        for offset in range(0, size, mmap.PAGESIZE):
+            memory[offset] = 1
+
+
 def measure(root, command):
     """Returns the cost of a command, and its output."""
+    prefault()
     result = root.parent / "result.json"
     process = subprocess.run([sys.executable, HERE / "measured.py", result, *command], cwd=root, capture_output=True, text=True)
     # A diff that needs a review exits with 3.
