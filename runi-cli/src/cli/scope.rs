@@ -5,9 +5,11 @@
 //! environment.
 
 use super::{Cli, GlobalArgs};
-use crate::commands::Command;
 use runi_model::text::{rewrite_commands, shell_word};
 use std::ffi::OsString;
+
+/// The commands that use no workspace. Some of them are suggested to other people.
+const WITHOUT_WORKSPACE: [&str; 4] = ["cluster approve", "docs", "explain", "login"];
 
 /// The flags that decide which data a command acts on, each with its values.
 #[derive(Debug, Clone, Default)]
@@ -62,14 +64,12 @@ impl CommandScope {
     /// The command with `-C`, if it needs one.
     fn in_directory(&self, command: &str) -> Option<String> {
         let directory = self.directory.as_ref()?;
-        // A command with placeholders may not parse, but still needs the directory.
-        let is_reference = parse(command)
-            .is_some_and(|cli| matches!(cli.command, Command::Docs(_) | Command::Explain(_)));
-        if is_reference || command.starts_with("runi -C ") {
+        let arguments = command.strip_prefix("runi ")?;
+        let mut independent = WITHOUT_WORKSPACE.iter();
+        if arguments.starts_with("-C ") || independent.any(|name| arguments.starts_with(name)) {
             return None;
         }
 
-        let arguments = command.strip_prefix("runi ")?;
         Some(format!("runi -C {} {arguments}", shell_word(directory)))
     }
 }
@@ -115,6 +115,7 @@ mod tests {
         for (message, completed) in [
             ("`runi run a`", "`runi -C 'my shop' run a --env prod`"),
             ("`runi fmt`", "`runi -C 'my shop' fmt`"),
+            ("`runi cluster approve 1`", "`runi cluster approve 1`"),
             (
                 "`runi -C a fmt && runi -C a test`",
                 "`runi -C a fmt && runi -C a test`",

@@ -308,7 +308,7 @@ impl Cluster {
 
     pub fn command(&self, directory: &Path, arguments: &[&str]) -> Command {
         let mut command = program(&self.program, self.home.path());
-        command.arg("-C").arg(directory).args(arguments);
+        command.current_dir(directory).args(arguments);
         command
     }
 
