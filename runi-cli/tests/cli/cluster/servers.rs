@@ -80,6 +80,8 @@ fn a_server_does_not_start_with_damaged_files() {
         root,
         &["cluster", "auth", "add", "bob", "--out", "bob.json"],
     );
+    // A write is acknowledged before that sync, but the next one waits for it.
+    cluster.text(root, &["cluster", "auth", "add", "cy", "--out", "cy.json"]);
     cluster.kill("one");
     let state = cluster.home.path().join("one");
     let log = std::fs::read_dir(state.join("barn/log"))
