@@ -367,6 +367,10 @@ fn queries_that_always_fail_are_rejected() {
         "select lag(quantity, 1, '') over (order by id) as x from trades",
         "select ntile(0) over (order by id) as x from trades",
         "select try_cast(quantity > 1 as date) as x from trades",
+        "select encode(id, symbol) as x from trades",
+        "select digest(t.id, i.currency) as x from trades t join instruments i on t.symbol = i.symbol",
+        "select array_to_string([{'n': quantity}], ',') as x from trades",
+        "select count(*) over (order by [{'n': quantity}]) as x from trades",
     ] {
         let found = errors(sql);
         assert_eq!(found.len(), 1, "{sql}: {found:?}");

@@ -27,6 +27,9 @@ use std::sync::{Arc, LazyLock};
 /// Aggregates that accept all values of the types in their signature.
 const AGGREGATES: [&str; 5] = ["count", "sum", "min", "max", "avg"];
 
+/// Scalar functions that accept a column for each argument.
+const VARIADIC_FUNCTIONS: [&str; 5] = ["coalesce", "concat", "greatest", "least", "nullif"];
+
 const WINDOW_FUNCTIONS: [&str; 3] = ["row_number", "rank", "dense_rank"];
 
 /// The memory limit of a trial, in bytes.
@@ -46,7 +49,7 @@ enum TrialRow {
 
 /// Returns an error if a `select` can never run. The plan must already be analyzed.
 pub(crate) fn trial_run(plan: &LogicalPlan) -> Result<()> {
-    if always_runs(plan)? || only_joins_columns(plan)? {
+    if always_runs(plan)? {
         return Ok(());
     }
     trial_run_with(plan, TrialRow::Nulls)?;
@@ -214,6 +217,7 @@ pub(super) fn default_value(ty: &DataType) -> Result<ScalarValue> {
 fn always_runs(plan: &LogicalPlan) -> Result<bool> {
     let mut always = true;
     plan.apply(|plan| {
+        let schema = merge_schema(&plan.inputs());
         let is_simple = match plan {
             LogicalPlan::TableScan(_)
             | LogicalPlan::SubqueryAlias(_)
@@ -225,7 +229,11 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
             | LogicalPlan::Window(_)
             | LogicalPlan::EmptyRelation(_)
             | LogicalPlan::Distinct(Distinct::All(_)) => true,
-            LogicalPlan::Join(Join { on, filter, .. }) => !on.is_empty() || filter.is_none(),
+            // Before the optimizer has run, the keys of a join with `on` are part of its filter.
+            LogicalPlan::Join(Join { on, filter, .. }) => {
+                let mut conditions = filter.iter().flat_map(split_conjunction);
+                !on.is_empty() || conditions.all(|condition| is_key_equality(condition, &schema))
+            }
             LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => !group_expr
                 .iter()
                 .any(|expr| matches!(expr, Expr::GroupingSet(_))),
@@ -233,7 +241,6 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
         };
         always &= is_simple;
 
-        let schema = merge_schema(&plan.inputs());
         plan.apply_expressions(|expr| {
             always &= !expr.exists(|expr| Ok(!is_simple_expr(expr, &schema)))?;
             Ok(TreeNodeRecursion::Continue)
@@ -246,31 +253,6 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
     })?;
 
     Ok(always)
-}
-
-/// Whether a plan computes nothing, and only joins views on equal columns. Before the optimizer has
-/// run, the keys of a join are still part of its filter.
-fn only_joins_columns(plan: &LogicalPlan) -> Result<bool> {
-    let is_column = |expr: &Expr| match expr {
-        Expr::Alias(alias) => alias.expr.try_as_col().is_some(),
-        expr => expr.try_as_col().is_some(),
-    };
-    let only_copies = |node: &LogicalPlan| match node {
-        LogicalPlan::TableScan(_) | LogicalPlan::SubqueryAlias(_) => true,
-        LogicalPlan::Projection(projection) => projection.expr.iter().all(is_column),
-        LogicalPlan::Join(Join {
-            on,
-            filter: Some(filter),
-            ..
-        }) if on.is_empty() => {
-            let schema = merge_schema(&node.inputs());
-            let mut conditions = split_conjunction(filter).into_iter();
-            conditions.all(|condition| is_key_equality(condition, &schema))
-        }
-        _ => false,
-    };
-
-    Ok(!plan.exists(|node| Ok(!only_copies(node)))?)
 }
 
 /// Whether a condition is an equality of two columns that every join can compare.
@@ -293,11 +275,9 @@ fn is_key_equality(condition: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
-    // `max` and `min` cannot compare maps.
-    let has_items = |args: &[Expr]| {
-        args.iter()
-            .any(|arg| arg.get_type(schema).is_ok_and(|ty| ty.is_nested()))
-    };
+    // Many signatures accept nested types that the kernels do not: `max` cannot compare maps.
+    let is_nested = |arg: &Expr| arg.get_type(schema).is_ok_and(|ty| ty.is_nested());
+    let has_items = |args: &[Expr]| args.iter().any(is_nested);
 
     match expr {
         Expr::Exists(_)
@@ -306,6 +286,13 @@ fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
         | Expr::ScalarSubquery(_)
         | Expr::OuterReferenceColumn(..) => false,
         Expr::HigherOrderFunction(_) | Expr::Unnest(_) => false,
+        Expr::ScalarFunction(function) => {
+            // Nor does a signature say which arguments must be constants, such as an encoding.
+            let columns = function.args.iter().filter(|arg| arg.any_column_refs());
+            let accepts_columns =
+                columns.count() <= 1 || VARIADIC_FUNCTIONS.contains(&function.name());
+            accepts_columns && (function.name() == "get_field" || !has_items(&function.args))
+        }
         Expr::AggregateFunction(function) => {
             let AggregateFunctionParams {
                 args,
@@ -324,6 +311,7 @@ fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
         Expr::WindowFunction(function) => {
             let WindowFunctionParams {
                 args,
+                order_by,
                 window_frame,
                 distinct,
                 null_treatment,
@@ -332,6 +320,7 @@ fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
             let is_plain = matches!(&window_frame.start_bound, WindowFrameBound::Preceding(start) if start.is_null())
                 && !distinct
                 && !has_items(args)
+                && !order_by.iter().any(|key| is_nested(&key.expr))
                 && null_treatment.is_none();
             is_plain
                 && match &function.fun {
