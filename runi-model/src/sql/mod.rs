@@ -278,8 +278,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>>;
 
-    /// Types a `select` that [`Self::query`] has already accepted, possibly in another process. An
-    /// engine can skip verifying that it runs, which takes most of the time.
+    /// Types a `select` that [`Self::query`] verifies separately: in another process, or as a part of
+    /// a larger query. An engine can skip verifying that it runs, which takes most of the time.
     ///
     /// # Errors
     /// As [`Self::query`], but an error may be missed.

@@ -3,7 +3,7 @@
 use super::layout::literal;
 use super::queries::QueryTranslator;
 use super::types::data_type;
-use super::{MAX_BYTES, TranslationNote, columns, too_large};
+use super::{MAX_BYTES, TranslationNote, infer_columns, too_large};
 use crate::dbt::DbtDialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
@@ -247,8 +247,7 @@ impl ExpressionRewriter<'_, '_> {
         let mut views = self.translator.views();
         views.retain(|(view, _)| self.scope.tables.iter().all(|(name, _)| name != view));
         views.extend(self.scope.tables.iter().cloned());
-        let schema = columns(&format!("select {sql} as x{from}"), &views).ok();
-        schema
+        infer_columns(&format!("select {sql} as x{from}"), &views)
             .and_then(|schema| schema.columns.into_iter().next())
             .map_or(DataType::Unknown, |column| column.ty)
     }

@@ -16,7 +16,7 @@ pub(super) use types::stored_type;
 
 use super::DbtDialect;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
+use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind, TypedQuery};
 use runi_sql::{DataFusionEngine, grammar};
 use sqlparser::ast::{BinaryOperator, Expr, ObjectName, Query, Statement, visit_relations};
 use sqlparser::dialect::{BigQueryDialect, SnowflakeDialect};
@@ -146,7 +146,7 @@ impl ParsedQuery {
             &grammar::restore_asof_joins(&self.query.to_string()),
         )?;
 
-        let schema = columns(&sql, &translator.views()).map_err(|error| {
+        let schema = checked_columns(&sql, &translator.views()).map_err(|error| {
             let near = match &error.kind {
                 SqlErrorKind::UnknownColumn { name, .. }
                 | SqlErrorKind::UnknownFunction { name, .. } => name.rsplit('.').next(),
@@ -188,7 +188,15 @@ fn too_large() -> TranslationNote {
     )
 }
 
-fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError>> {
+/// The columns of a part of a query, or `None` if it is invalid. It does not have to be able to run,
+/// because the whole query is checked in the end.
+fn infer_columns(sql: &str, views: &[(String, Schema)]) -> Option<Schema> {
+    let sql = grammar::restore_asof_joins(sql);
+    let typed = DataFusionEngine::shared().verified_query(&sql, views, &Vec::new());
+    typed.ok().map(schema_of)
+}
+
+fn checked_columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError>> {
     let typed = DataFusionEngine::shared()
         .query(&grammar::restore_asof_joins(sql), views, &Vec::new())
         .map_err(|errors| {
@@ -200,14 +208,18 @@ fn columns(sql: &str, views: &[(String, Schema)]) -> Result<Schema, Box<SqlError
             };
             Box::new(errors.into_iter().next().unwrap_or_else(unknown))
         })?;
+    Ok(schema_of(typed))
+}
+
+fn schema_of(typed: TypedQuery) -> Schema {
     let columns = typed.columns.into_iter().map(|column| Column {
         name: column.name,
         ty: column.ty,
         nullable: column.nullable,
     });
-    Ok(Schema {
+    Schema {
         columns: columns.collect(),
-    })
+    }
 }
 
 /// The columns in an expression such as `a || '-' || b`, `concat(a, '-', b)` or `a, b`. `None` for

@@ -2,7 +2,7 @@
 
 use super::expressions::{RewriteScope, bare, raw};
 use super::layout::is_plain;
-use super::{Relations, TranslationNote, columns, name_parts, too_large};
+use super::{Relations, TranslationNote, infer_columns, name_parts, too_large};
 use crate::dbt::DbtDialect;
 use runi_model::schema::Schema;
 use sqlparser::ast::{
@@ -158,7 +158,7 @@ impl<'t> QueryTranslator<'t> {
 
     fn table_query(&mut self, query: &mut Query) -> Result<Option<Schema>, TranslationNote> {
         self.query(query)?;
-        Ok(columns(&query.to_string(), &self.views()).ok())
+        Ok(infer_columns(&query.to_string(), &self.views()))
     }
 
     /// Translates a `with` query that may read itself, with the columns of its first branch.
@@ -393,7 +393,7 @@ impl<'t> QueryTranslator<'t> {
 
         (
             name,
-            columns(&format!("select * from {table}"), &self.views()).ok(),
+            infer_columns(&format!("select * from {table}"), &self.views()),
         )
     }
 
