@@ -12,7 +12,7 @@ use runi_io::connector::{
 };
 use runi_io::dataset::{
     DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, OldestRuns,
-    Resolution, RowIntegrity, StoredColumn, ValidationRecord, WriterState,
+    Resolution, RowAge, RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{ListedPath, check_inside, display_path, list_paths};
 use runi_io::source::{DELTA_LOG, DataFile, ReadOptions, SourceSpec};
@@ -162,7 +162,8 @@ pub(crate) fn check_sources(
             sources.validations.insert(node.name.clone(), record);
         }
         for rows in &found {
-            sources.oldest_runs.merge(&rows.oldest_runs());
+            let reader = options.connectors.outputs();
+            sources.oldest_runs.merge(&rows.oldest_runs(reader));
         }
         let states = found.iter_mut().filter_map(|rows| rows.state.take());
         sources.states.insert(node.name.clone(), states.collect());
@@ -411,6 +412,7 @@ impl FoundRows {
                 for found in &mut rows {
                     dataset.label_unmasked(found);
                     found.environment = dataset.environment().map(str::to_owned);
+                    found.has_sink = !dataset.writers.is_empty();
                 }
                 return Ok(Some(rows));
             }
@@ -474,6 +476,8 @@ struct StoredRows {
     kind: RowsKind,
     /// See [`DatasetRead::environment`].
     environment: Option<String>,
+    /// Whether a sink of the workspace has exactly the path of the dataset.
+    has_sink: bool,
     /// Whether the source may read other rows than the state describes: another tool has changed
     /// them, or the source selects an earlier version.
     may_differ: bool,
@@ -518,6 +522,7 @@ impl StoredRows {
             writer: writer.to_owned(),
             kind,
             environment: None,
+            has_sink: false,
             may_differ: false,
             state: None,
             loads: Vec::new(),
@@ -566,7 +571,19 @@ impl StoredRows {
         found
     }
 
-    fn oldest_runs(&self) -> OldestRuns {
+    /// The age of the rows once a run with the outputs of `reader` has read them.
+    fn oldest_runs(&self, reader: Option<&OutputRedirect>) -> OldestRuns {
+        let mut runs = self.stored_runs();
+        if let Some((state, reader)) = self.state.as_ref().zip(reader)
+            && self.environment.as_ref() != Some(&reader.environment)
+        {
+            let owner = self.environment.as_deref().filter(|_| self.has_sink);
+            runs.add(&reader.environment, &RowAge::of_read(state, owner));
+        }
+        runs
+    }
+
+    fn stored_runs(&self) -> OldestRuns {
         let runs = self.state.as_ref().map(DatasetState::oldest_runs);
         let mut runs = runs.unwrap_or_default();
 

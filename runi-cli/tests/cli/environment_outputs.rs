@@ -1,6 +1,7 @@
 //! Environments that redirect their outputs to a location of their own.
 
-use crate::support::Space;
+use crate::clocks::{Clocks, MINUTE};
+use crate::support::{CommandResult, Space};
 
 const FEATURE: &str = r#"Feature: Sales
 
@@ -489,6 +490,126 @@ fn an_erasure_is_found_in_a_dataset_that_the_promoted_scenario_does_not_read() {
     assert_report_is_rejected(&space, "clean");
 }
 
+#[test]
+fn an_erasure_is_stored_with_a_file_that_another_tool_has_changed() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.write("prod/out/d/clean.csv", "id,amount\n1,10\n4,40\n");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+
+    assert_report_is_rejected(&space, "clean");
+}
+
+#[test]
+fn a_damaged_state_in_the_target_may_hide_an_erasure() {
+    let space = cleaned_sales("in/sales.csv");
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+    space.write("prod/out/d/_runi/clean.csv.state", "damaged");
+    space.write("in/sales.csv", "id,amount\n1,10\n2,-5\n3,20\n");
+
+    let promote = ["promote", "--env", "alice", "--yes"];
+    space.runi(&promote).exits(1).stderr_has(&[
+        "the state of `prod/out/d/clean.csv` is damaged",
+        "`runi run clean --env prod --adopt`",
+    ]);
+    assert!(!space.exists("prod/out/report.csv"));
+
+    space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
+    let repair = ["run", "clean", "--env", "prod", "--adopt"];
+    space.runi(&repair).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    space.runi(&promote).exits(0);
+}
+
+/// Alice's `report` derives from production's `table`, in which another machine then erases a sale.
+fn erased_two_steps_upstream(table: &str) -> Space {
+    let csv = "type=csv, path=\"TABLE\"";
+    let scenarios = copy("load", "in/sales.csv", "TABLE")
+        + &copy("middle", "TABLE", "out/middle.csv")
+        + &copy("report", "out/middle.csv", "out/report.csv");
+    let space = layered(&scenarios.replace(csv, table));
+
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    let run = ["run", "middle", "report", "--env", "alice"];
+    space.runi(&run).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+    space
+}
+
+#[test]
+fn an_erasure_is_found_in_a_database_that_is_further_upstream() {
+    let space = erased_two_steps_upstream("type=sqlite, path=\"out/shop.db\", table=sales");
+
+    assert_report_is_rejected(&space, "middle");
+}
+
+#[test]
+fn an_erasure_is_not_forgotten_with_the_table_that_has_recorded_it() {
+    let space = erased_two_steps_upstream("type=delta, path=\"out/sales\"");
+    let promote = ["promote", "--env", "alice", "--exclude", "middle", "--yes"];
+    let reason = "read a dataset of `prod` whose state has since been deleted or rebuilt";
+
+    std::fs::remove_dir_all(space.path("prod/out/sales")).unwrap();
+    space.runi(&promote).exits(1).stderr_has(&[reason]);
+
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&promote).exits(1).stderr_has(&[reason]);
+
+    let refresh = [
+        "run",
+        "+report",
+        "--env",
+        "alice",
+        "--full-refresh",
+        "--yes",
+    ];
+    space.runi(&refresh).exits(0);
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+}
+
+#[test]
+fn an_erasure_is_found_although_its_clock_is_behind() {
+    let space = merged_sales();
+    let Some(clocks) = Clocks::new(space.root()) else {
+        return;
+    };
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+
+    let erase_elsewhere = |subject, hours_behind: i64| {
+        let args = ["privacy", "erase", subject, "--env", "prod", "--yes"];
+        let mut command = space.command(&args);
+        clocks.set("other", -hours_behind * 60 * MINUTE);
+        clocks.attach("other", &mut command);
+        CommandResult::new(command.output().unwrap(), &args).exits(0);
+        std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+    };
+    let (run, promote) = (
+        ["run", "report", "--env", "alice"],
+        ["promote", "report", "--env", "alice", "--yes"],
+    );
+
+    // The second erasure even seems to precede the first one.
+    for (subject, remaining, hours_behind) in
+        [("Sale.id=1", "2,-5\n3,20\n", 1), ("Sale.id=2", "3,20\n", 2)]
+    {
+        space.runi(&run).exits(0);
+        space.write("in/sales.csv", format!("id,amount\n{remaining}"));
+        erase_elsewhere(subject, hours_behind);
+
+        let rejected = space.runi(&promote).exits(1);
+        rejected.stderr_has(&["before an erasure"]);
+    }
+
+    space.runi(&run).exits(0);
+    space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n3,20\n");
+}
+
 #[cfg(unix)]
 #[test]
 fn an_erasure_during_a_promotion_stops_it() {
@@ -508,7 +629,7 @@ fn an_erasure_during_a_promotion_stops_it() {
     let rejected = space.runi(&["promote", "--env", "alice", "--yes"]).exits(1);
 
     let planned = rejected.stdout_has(&["prod/out/report.csv"]);
-    planned.stderr_has(&["before an erasure at 2999-01-01"]);
+    planned.stderr_has(&["an erasure at 2999-01-01T00:00:00.000Z is in the future"]);
     assert!(!space.exists("prod/out/report.csv"));
 }
 

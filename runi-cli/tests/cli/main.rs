@@ -14,6 +14,7 @@ mod artifact_policies;
 mod artifacts;
 mod bad_input;
 mod cdc_streams;
+mod clocks;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod comment;

@@ -1,6 +1,7 @@
 //! The result of an erasure. Reports never contain values that identify the subject.
 
 use crate::error::EngineError;
+use chrono::{DateTime, Utc};
 use runi_io::connector::ErasureMatches;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -118,10 +119,10 @@ impl ErasureReport {
 ///
 /// # Errors
 /// When the log exists, but cannot be read.
-pub(crate) fn last_logged_erasure(root: &Path) -> Result<Option<String>, EngineError> {
+pub(crate) fn last_logged_erasure(root: &Path) -> Result<Option<DateTime<Utc>>, EngineError> {
     #[derive(Deserialize)]
     struct Record {
-        recorded_at: String,
+        recorded_at: DateTime<Utc>,
     }
 
     let path = runi_state::readable_path(root, LOG)?;
@@ -148,7 +149,7 @@ pub(super) fn append_record(root: &Path, record: &impl Serialize) -> Result<(), 
     let path = runi_state::writable_path(root, LOG)?;
     let line = Line {
         record,
-        recorded_at: runi_io::run_log::rfc3339(chrono::Utc::now()),
+        recorded_at: runi_io::run_log::rfc3339(Utc::now()),
     };
     let line =
         serde_json::to_string(&line).map_err(EngineError::context("cannot record the erasure"))?;

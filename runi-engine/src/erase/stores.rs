@@ -157,19 +157,25 @@ impl<'a> ErasureStore<'a> {
             self.record_erasure()
         };
 
-        match self.eraser()? {
+        let erased = match self.eraser()? {
             Some(eraser) => {
                 if self.is_database_table_of_interval() && self.search(matcher)?.own() > 0 {
                     self.record_erasure()?;
                 }
-                Ok(eraser.erase(&self.spec(&before_purge), matcher)?)
+                eraser.erase(&self.spec(&before_purge), matcher)?
             }
-            None if self.search(matcher)?.rows == 0 => Ok(ErasureMatches::default()),
+            None if self.search(matcher)?.rows == 0 => ErasureMatches::default(),
             None => {
                 self.record_erasure()?;
-                self.rewrite(matcher)
+                self.rewrite(matcher)?
             }
+        };
+
+        // A run that has started meanwhile has seen the first record, but may have read the rows.
+        if erased.own() > 0 {
+            self.record_erasure()?;
         }
+        Ok(erased)
     }
 
     fn is_database_table_of_interval(&self) -> bool {
@@ -179,8 +185,8 @@ impl<'a> ErasureStore<'a> {
         })
     }
 
-    /// Updates the state that the outputs of all intervals share. This comes first, because a
-    /// repeated erasure finds no rows.
+    /// Updates a state that is stored apart from its rows. The first call precedes their removal,
+    /// because a repeated erasure finds no rows.
     fn record_erasure(&self) -> Result<(), StorageError> {
         let is_output = self.target.report.kind == ErasureTargetKind::Output;
         let Some(sink) = self.target.sink.filter(|_| is_output) else {

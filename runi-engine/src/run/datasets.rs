@@ -15,12 +15,11 @@ use crate::status::is_missing;
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
     DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint,
-    GeneratedKeys, LoadId, LoadRecord, OldestRuns, Reconciled, Resolution, RowIntegrity,
+    GeneratedKeys, LoadId, LoadRecord, OldestRuns, Reconciled, Resolution, RowAge, RowIntegrity,
     StateConflict, StateNotice, StepDatasets, StoredCheckpoint, StoredColumn, StoredDataset,
     ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
-use runi_io::run_log::rfc3339;
 use runi_io::secret::SecretOrigin;
 use runi_io::sink::BatchIdentity;
 use runi_model::contract::Mask;
@@ -135,7 +134,7 @@ pub(crate) fn dataset_spec_with_code(
     // Only outputs that can be promoted need an age.
     let mut oldest_runs = OldestRuns::default();
     if let Some(outputs) = options.connectors.outputs() {
-        oldest_runs.add(&outputs.environment, &rfc3339(chrono::Utc::now()));
+        oldest_runs.add(&outputs.environment, &RowAge::of_run(chrono::Utc::now()));
         // Replayed records can come from a file, which has no age.
         if !options.replayed.is_empty() {
             oldest_runs.add_unknown(&outputs.environment);

@@ -16,7 +16,7 @@ use chrono::{DateTime, Utc};
 use runi_io::StorageError;
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{Connectors, OutputRedirect, contract_of};
-use runi_io::dataset::{BatchEvidence, DatasetSpec, OldestRuns};
+use runi_io::dataset::{BatchEvidence, DatasetSpec, KnownErasures, OldestRuns, RowAge};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
@@ -112,14 +112,14 @@ impl Promotion<'_> {
         Ok(None)
     }
 
-    /// Explains the conflict if an output may derive from a run before `erased_at`.
+    /// Explains the conflict if an output may have rows from before one of the `erasures`.
     ///
     /// # Errors
     ///
     /// If the state of an output cannot be read.
     pub(crate) fn erasure_conflict(
         &self,
-        erased_at: &str,
+        erasures: &KnownErasures,
         options: &RunOptions,
     ) -> Result<Option<String>, EngineError> {
         let (name, target) = (&self.pipeline.slug, &self.pipeline.environment);
@@ -131,17 +131,35 @@ impl Promotion<'_> {
         }
 
         // A run in the target would read the outputs of the target and its bases as well.
-        let mut imported = runs.iter().filter(|(environment, _)| {
-            environment != target && !is_readable_by_target(environment, options)
-        });
-        if imported.all(|(_, started_at)| started_at > erased_at) {
-            return Ok(None);
-        }
+        let is_of_target = |environment: &str| {
+            environment == target || is_readable_by_target(environment, options)
+        };
+        let imported = || runs.iter().filter(|(it, _)| !is_of_target(it));
+
+        let missed = imported().filter_map(|(_, age)| age.missed_erasure(erasures));
+        let mut unchecked = imported().flat_map(|(_, age)| age.unchecked_environments(erasures));
+        let problem = match missed.max() {
+            Some(at) if at > Utc::now() => {
+                return Ok(Some(format!(
+                    "an erasure at {} is in the future for this machine, so `{name}` cannot be \
+                     shown to have run after it; correct the clocks, or run `{name}` in `{target}`",
+                    rfc3339(at)
+                )));
+            }
+            Some(at) => format!(
+                "ran in `{source}` before an erasure at {}, or read rows of unknown age",
+                rfc3339(at)
+            ),
+            None if unchecked.any(is_of_target) => format!(
+                "read a dataset of `{target}` whose state has since been deleted or rebuilt, along \
+                 with its record of erasures"
+            ),
+            None => return Ok(None),
+        };
 
         Ok(Some(format!(
-            "`{name}` or its upstream ran in `{source}` before an erasure at {erased_at}, or read \
-             rows of unknown age, so its outputs may contain erased rows; run `{name}` in \
-             `{target}`, or recompute them: `runi run +{name} --env {source} --full-refresh`"
+            "`{name}` or its upstream {problem}, so its outputs may contain erased rows; run \
+             `{name}` in `{target}`, or recompute them: `runi run +{name} --env {source} --full-refresh`"
         )))
     }
 
@@ -160,7 +178,8 @@ impl Promotion<'_> {
             let stored = dataset.state.map(|state| state.oldest_runs());
             runs = stored.unwrap_or_default().stored_in(environment);
         }
-        runs.add(environment, &self.run.started_at);
+        let age = self.run.started_at.parse().map(RowAge::of_run);
+        runs.add(environment, &age.unwrap_or_default());
         Ok(runs)
     }
 
@@ -176,11 +195,11 @@ impl Promotion<'_> {
             return Ok(promoted);
         };
 
-        for (name, started_at) in self.oldest_runs(sink, options)?.iter() {
+        for (name, age) in self.oldest_runs(sink, options)?.iter() {
             if is_readable_by_target(name, options) {
-                promoted.add(name, started_at);
+                promoted.add(name, age);
             } else {
-                promoted.add(&target.environment, started_at);
+                promoted.add(&target.environment, age);
             }
         }
         Ok(promoted)

@@ -5,12 +5,13 @@ use crate::error::EngineError;
 use crate::run::{Promotion, RunOptions};
 use runi_io::StorageError;
 use runi_io::connector::{OutputRedirect, StateTarget, StoredState};
+use runi_io::dataset::KnownErasures;
 use runi_io::secret::SecretOrigins;
 use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
-use runi_model::ir::{DataLocation, Pipeline};
+use runi_model::ir::{DataLocation, Pipeline, SinkNode};
 use runi_model::record::{RunRecord, RunStatus};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What to promote, and from where.
 #[derive(Debug)]
@@ -77,67 +78,100 @@ impl<'a> PromotionPlan<'a> {
         request.check_keys()?;
 
         let (promotions, mut conflicts) = request.candidates();
-        for promotion in &promotions {
-            conflicts.extend(promotion.conflict(options)?);
-        }
-        reject_conflicts(conflicts)?;
-
         let plan = Self {
             promotions,
             workspace: request.workspace,
         };
-        plan.check_erasures(options)?;
+
+        // This comes first, because it knows in which environment a damaged state is repaired.
+        let erasures = plan.find_erasures(options)?;
+
+        for promotion in &plan.promotions {
+            conflicts.extend(promotion.conflict(options)?);
+        }
+        reject_conflicts(conflicts)?;
+
+        plan.check_erasures(&erasures, options)?;
         Ok(plan)
     }
 
-    /// Rejects outputs that may have rows from before an erasure. The log has the erasures of this
-    /// machine, and the target's datasets have those of clusters and of other users.
-    fn check_erasures(&self, options: &RunOptions) -> Result<(), PromotionError> {
-        if self.promotions.is_empty() {
-            return Ok(());
-        }
-
-        let logged = last_logged_erasure(&options.root)?;
-        let Some(erased_at) = logged.max(self.last_stored_erasure(options)?) else {
-            return Ok(());
-        };
-
+    /// Rejects outputs that may have rows from before an erasure.
+    fn check_erasures(
+        &self,
+        erasures: &KnownErasures,
+        options: &RunOptions,
+    ) -> Result<(), PromotionError> {
         let mut conflicts = Vec::new();
         for promotion in &self.promotions {
-            conflicts.extend(promotion.erasure_conflict(&erased_at, options)?);
+            conflicts.extend(promotion.erasure_conflict(erasures, options)?);
         }
         reject_conflicts(conflicts)
     }
 
-    /// When an erasure last changed a dataset of the target or of its bases.
+    /// The log has the erasures of this machine. The datasets of the target and of its bases have
+    /// those of clusters and of other users.
     ///
     /// A promotion must not depend on systems that it does not use. So the other databases are left
-    /// out, and so are the other datasets whose state cannot be read.
-    fn last_stored_erasure(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
-        let mut used = BTreeSet::new();
-        for Promotion { pipeline, .. } in &self.promotions {
-            let upstream = pipeline.upstream_sinks.iter();
-            used.extend(upstream.map(|(_, sink)| sink.path.clone()));
-            used.extend(pipeline.sinks.iter().map(|it| it.dataset_location().path));
+    /// out, and so are the other datasets that cannot be reached.
+    fn find_erasures(&self, options: &RunOptions) -> Result<KnownErasures, PromotionError> {
+        let mut erasures = KnownErasures::default();
+        if self.promotions.is_empty() {
+            return Ok(erasures);
         }
+        erasures.logged = last_logged_erasure(&options.root)?;
 
-        let mut last = None;
-        for sink in self.workspace.iter().flat_map(|pipeline| &pipeline.sinks) {
-            let declared = sink.dataset_location();
-            let is_used = used.contains(&declared.path);
-            if !is_used && declared.format.is_database() {
-                continue;
-            }
+        let used = self.used_datasets();
+        let mut conflicts = Vec::new();
+        for writer in self.workspace {
+            for declared in writer.sinks.iter().map(SinkNode::dataset_location) {
+                let is_used = used.contains(&declared.path);
+                if !is_used && declared.format.is_database() {
+                    continue;
+                }
 
-            for copy in options.connectors.read_locations(&declared).iter() {
-                match stored_erasure(copy, options) {
-                    Ok(erased_at) => last = last.max(erased_at),
-                    Err(error) if is_used => return Err(error.into()),
-                    Err(error) => tracing::warn!("cannot look for erasures: {error}"),
+                for copy in options.connectors.read_locations(&declared).iter() {
+                    match read_state(copy, options) {
+                        Ok(StoredState::Found(state)) => {
+                            let known = erasures.datasets.entry(state.id).or_default();
+                            *known = state.erased_at.max(*known);
+                        }
+                        Ok(StoredState::Lost) => {
+                            conflicts.push(lost_state_conflict(writer, &declared, copy, options));
+                        }
+                        Ok(StoredState::Absent) | Err(StorageError::NoInput { .. }) => {}
+                        Err(error) if is_used => return Err(EngineError::from(error).into()),
+                        Err(error) => tracing::warn!("cannot look for erasures: {error}"),
+                    }
                 }
             }
         }
-        Ok(last)
+
+        reject_conflicts(conflicts)?;
+        Ok(erasures)
+    }
+
+    /// The declared paths of the promoted outputs, and of all datasets upstream of them.
+    fn used_datasets(&self) -> BTreeSet<String> {
+        let outputs = |pipeline: &Pipeline| -> Vec<String> {
+            let sinks = pipeline.sinks.iter();
+            sinks.map(|sink| sink.dataset_location().path).collect()
+        };
+        let mut writers = BTreeMap::<String, Vec<&Pipeline>>::new();
+        for pipeline in self.workspace {
+            for path in outputs(pipeline) {
+                writers.entry(path).or_default().push(pipeline);
+            }
+        }
+
+        let mut pending: Vec<&Pipeline> = self.promotions.iter().map(|it| &it.pipeline).collect();
+        let mut used: BTreeSet<String> = pending.iter().copied().flat_map(outputs).collect();
+        while let Some(pipeline) = pending.pop() {
+            for (_, upstream) in &pipeline.upstream_sinks {
+                used.insert(upstream.path.clone());
+                pending.extend(writers.remove(&upstream.path).into_iter().flatten());
+            }
+        }
+        used
     }
 
     /// The promotions, in the order of the pipelines.
@@ -159,7 +193,7 @@ impl<'a> PromotionPlan<'a> {
             .collect::<Result<Vec<_>, _>>()?;
 
         // Staging takes time. From now on, its locks keep erasures away from the outputs.
-        self.check_erasures(options)?;
+        self.check_erasures(&self.find_erasures(options)?, options)?;
 
         self.promotions
             .iter()
@@ -169,24 +203,35 @@ impl<'a> PromotionPlan<'a> {
     }
 }
 
-/// The [`DatasetState::erased_at`](runi_io::dataset::DatasetState::erased_at) of one location.
-fn stored_erasure(
-    location: &DataLocation,
-    options: &RunOptions,
-) -> Result<Option<String>, StorageError> {
+fn read_state(location: &DataLocation, options: &RunOptions) -> Result<StoredState, StorageError> {
     let Some(store) = options.connectors.get(location)?.state() else {
-        return Ok(None);
+        return Ok(StoredState::Absent);
     };
 
-    let target = StateTarget {
+    store.read_state(&StateTarget {
         root: &options.root,
         location,
+    })
+}
+
+/// Explains why the damaged state of a `copy` of the `declared` dataset prevents a promotion.
+fn lost_state_conflict(
+    writer: &Pipeline,
+    declared: &DataLocation,
+    copy: &DataLocation,
+    options: &RunOptions,
+) -> String {
+    let (slug, target) = (&writer.slug, &writer.environment);
+    let repair = if *copy == options.connectors.written(declared) {
+        format!("with `runi run {slug} --env {target} --adopt`")
+    } else {
+        format!("by running `{slug}` with `--adopt` in the environment that writes it")
     };
-    match store.read_state(&target) {
-        Ok(StoredState::Found(state)) => Ok(state.erased_at),
-        Ok(_) | Err(StorageError::NoInput { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
+
+    format!(
+        "the state of `{}` is damaged, so its erasures are unknown; repair it {repair}",
+        copy.path
+    )
 }
 
 fn reject_conflicts(mut conflicts: Vec<String>) -> Result<(), PromotionError> {

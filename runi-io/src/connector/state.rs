@@ -87,9 +87,10 @@ pub trait StateStore: Debug + Send + Sync {
         Ok(RowIntegrity::Intact)
     }
 
-    /// Records that rows are about to be erased from the file or table of one interval. `target` has
-    /// the path with `${start}` or `${end}`. Override this if their state is stored apart from them,
-    /// so that the erasure itself does not update it.
+    /// Records an erasure of rows from a file, or from the file or table of one interval. It is called
+    /// before and after the rows are removed. `target` has the path with `${start}` or `${end}`.
+    /// Override this if their state is stored apart from them, so that the erasure itself does not
+    /// update it.
     ///
     /// # Errors
     /// When the state cannot be read or written.

@@ -46,7 +46,7 @@ pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{DatasetLayout, GeneratedKeys, LabelPendingIntervals, StoredColumn};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
-pub use oldest_runs::OldestRuns;
+pub use oldest_runs::{KnownErasures, OldestRuns, RowAge};
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
 pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
 pub use provenance::{
@@ -63,6 +63,7 @@ pub use update::{StateUpdate, UpdateError};
 pub use validation::ValidationRecord;
 pub use write_order::{UNKNOWN_VALUE, ValueRange, ValueRanges, WritePosition};
 
+use chrono::{DateTime, Utc};
 use restore::Erasure;
 use runi_model::contract::PrivacyLabel;
 use runi_model::document::DocumentVersion;
@@ -97,10 +98,10 @@ pub struct DatasetState {
     masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     erasure: Option<Erasure>,
-    /// When an erasure last removed rows, in RFC 3339. It survives overwrites and restores, and tells
-    /// machines that do not have the erasure log.
+    /// When an erasure last removed rows. It increases with each one, survives overwrites and
+    /// restores, and informs machines that do not have the erasure log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub erased_at: Option<String>,
+    pub erased_at: Option<DateTime<Utc>>,
     #[serde(default, skip_serializing_if = "LabelPendingIntervals::is_empty")]
     pub label_pending: LabelPendingIntervals,
     /// The columns that are null in some rows, because they were added after those were loaded.

@@ -4,7 +4,7 @@ use super::{
     DatasetLayout, DatasetSpec, DatasetState, Fingerprint, Resolution, RowIntegrity, StateConflict,
     StoredDataset, ValueRanges, WriterState,
 };
-use crate::run_log::rfc3339;
+use chrono::{DateTime, TimeDelta, Utc};
 use runi_model::interval::Period;
 use runi_model::zone::Zone;
 use serde::{Deserialize, Serialize};
@@ -40,13 +40,17 @@ impl DatasetState {
             revision: self.revision,
             intervals: periods.reduce(Period::hull),
         });
-        // The clock of the last erasure may have been ahead of this one.
-        let now = rfc3339(chrono::Utc::now());
-        self.erased_at = self.erased_at.take().max(Some(now));
+        self.advance_erasure_time();
         self.forget_value_ranges();
 
         let data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
         self.set_version(data_version, self.origin());
+    }
+
+    /// Increases [`Self::erased_at`], even if the clock of the last erasure was ahead of this one.
+    pub fn advance_erasure_time(&mut self) {
+        let next = |last: DateTime<Utc>| last.checked_add_signed(TimeDelta::milliseconds(1));
+        self.erased_at = self.erased_at.and_then(next).max(Some(Utc::now()));
     }
 
     /// Removes the lowest and highest values of the columns, which may be those of erased rows.
@@ -94,7 +98,7 @@ impl DatasetState {
             self.erasure = Some(Erasure::Undone);
         }
 
-        self.erased_at = self.erased_at.take().max(newer.erased_at.clone());
+        self.erased_at = self.erased_at.max(newer.erased_at);
 
         // Readers may have seen the commits that are undone.
         self.revision = self.revision.max(newer.revision);

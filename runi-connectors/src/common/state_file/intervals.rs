@@ -149,7 +149,7 @@ pub(crate) fn record_erasure(
 ) -> Result<(), StorageError> {
     let path = &target.location.path;
     if !is_interval_template(path) {
-        return forget_ranges_of_file(stores, &locate(target.root, path));
+        return record_erasure_of_file(stores, &locate(target.root, path));
     }
     if read_template(stores, target)?.state.is_none() {
         return Ok(());
@@ -163,7 +163,7 @@ pub(crate) fn record_erasure(
 }
 
 /// The rewrite of a single file commits no state if another tool has changed the file.
-fn forget_ranges_of_file(stores: &ObjectStores, output: &Path) -> Result<(), StorageError> {
+fn record_erasure_of_file(stores: &ObjectStores, output: &Path) -> Result<(), StorageError> {
     let file = StateFile::of_file(output);
     if file.read(stores)?.state.is_none() {
         return Ok(());
@@ -171,6 +171,7 @@ fn forget_ranges_of_file(stores: &ObjectStores, output: &Path) -> Result<(), Sto
 
     file.update(stores, |document| {
         if let Some(state) = &mut document.state {
+            state.advance_erasure_time();
             state.forget_value_ranges();
         }
     })
