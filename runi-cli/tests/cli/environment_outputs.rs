@@ -520,8 +520,30 @@ fn a_damaged_state_in_the_target_may_hide_an_erasure() {
     space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
     let repair = ["run", "clean", "--env", "prod", "--adopt"];
     space.runi(&repair).exits(0);
+    assert_report_is_rejected(&space, "clean");
+
     space.runi(&["run", "report", "--env", "alice"]).exits(0);
     space.runi(&promote).exits(0);
+    assert_eq!(space.text("prod/out/report.csv"), "id,amount\n2,-5\n3,20\n");
+}
+
+#[test]
+fn the_repair_of_a_table_counts_as_an_erasure() {
+    for repair in [&["--adopt"][..], &["--full-refresh", "--yes"]] {
+        let load = copy("load", "in/sales.csv", "out/sales");
+        let load = load.replace("@sink(type=csv", "@sink(type=delta");
+        let space = layered(&(load + &copy("report", "in/sales.csv", "out/report.csv")));
+        space.runi(&["run", "load", "--env", "prod"]).exits(0);
+        space.runi(&["run", "report", "--env", "alice"]).exits(0);
+
+        erase_in_production(&space);
+        std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+        std::fs::remove_dir_all(space.path("prod/out/sales/_delta_log/_runi")).unwrap();
+        let load = ["run", "load", "--env", "prod"];
+        space.runi(&[&load, repair].concat()).exits(0);
+
+        assert_report_is_rejected(&space, "load");
+    }
 }
 
 /// Alice's `report` derives from production's `table`, in which another machine then erases a sale.

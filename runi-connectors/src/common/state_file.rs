@@ -68,6 +68,9 @@ const MAX_NAME: usize = 200;
 /// Starts the line with the claims, which precedes the state.
 const CLAIMS: &str = "claims ";
 
+/// Takes the place of a damaged state until a load records a new one.
+const LOST: &str = "lost";
+
 /// The resolved path or the URL of a state file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct StateFile(#[serde(with = "runi_io::path::exact")] PathBuf);
@@ -99,14 +102,17 @@ struct StateDocument {
     state: Option<DatasetState>,
     /// The loads that have begun to change rows, and that the state does not include.
     claims: Vec<Claim>,
-    /// Whether there was a file that could not be decoded. This is not stored.
+    /// Whether the last state could not be decoded, and no load has replaced it.
     is_damaged: bool,
 }
 
 impl StateDocument {
     fn encode(&self) -> String {
-        let state = self.state.as_ref().map(DatasetState::encode);
-        let state = state.unwrap_or_default();
+        let state = match &self.state {
+            Some(state) => state.encode(),
+            None if self.is_damaged => LOST.to_owned(),
+            None => String::new(),
+        };
         if self.claims.is_empty() {
             return state;
         }
@@ -128,10 +134,10 @@ impl StateDocument {
 
         let state = DatasetState::decode_unless_damaged(text.as_bytes())?;
         Ok(match serde_json::from_str(claims) {
-            Ok(claims) if state.is_some() || text.is_empty() => Self {
+            Ok(claims) if state.is_some() || text.is_empty() || text == LOST => Self {
                 state,
                 claims,
-                is_damaged: false,
+                is_damaged: text == LOST,
             },
             _ => damaged,
         })
@@ -195,4 +201,29 @@ pub(crate) fn locate(root: &Path, path: &str) -> PathBuf {
 
     let path = root.join(path);
     path.canonicalize().unwrap_or(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_state_stays_lost_during_and_after_a_claim() {
+        let claim = Claim {
+            commit: uuid::Uuid::nil(),
+            writer: "load".to_owned(),
+            interval: None,
+            load: None,
+            scope: claim::ClaimScope::All,
+        };
+        let mut document = StateDocument::decode(b"damaged").unwrap();
+
+        for claims in [vec![claim], Vec::new()] {
+            document.claims.clone_from(&claims);
+            document = StateDocument::decode(document.encode().as_bytes()).unwrap();
+
+            assert_eq!(document.claims, claims);
+            assert!(matches!(document.stored_state(), StoredState::Lost));
+        }
+    }
 }

@@ -147,7 +147,8 @@ impl Promotion<'_> {
                 )));
             }
             Some(at) => format!(
-                "ran in `{source}` before an erasure at {}, or read rows of unknown age",
+                "ran in `{source}` before an erasure or the repair of a damaged state at {}, or read \
+                 rows of unknown age",
                 rfc3339(at)
             ),
             None if unchecked.any(is_of_target) => format!(

@@ -229,7 +229,8 @@ fn lost_state_conflict(
     };
 
     format!(
-        "the state of `{}` is damaged, so its erasures are unknown; repair it {repair}",
+        "the state of `{}` is damaged, so its erasures are unknown; repair it {repair}, and then \
+         recompute the outputs to promote",
         copy.path
     )
 }

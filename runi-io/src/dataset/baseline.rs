@@ -68,6 +68,14 @@ impl Baseline {
         self.integrity != RowIntegrity::Intact
     }
 
+    /// For a dataset without a state, whether there are signs of an earlier one.
+    pub(super) fn had_state(&self) -> bool {
+        matches!(
+            self.integrity,
+            RowIntegrity::Diverged | RowIntegrity::Emptied
+        )
+    }
+
     /// Whether the update changes more than its own load, and so commutes with no other commit.
     pub(super) fn is_exclusive(&self, spec: &DatasetSpec) -> bool {
         self.loads(spec) != RecordedLoads::Valid || spec.adopts() || self.former_writer.is_some()

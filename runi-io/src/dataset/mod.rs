@@ -99,7 +99,8 @@ pub struct DatasetState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     erasure: Option<Erasure>,
     /// When an erasure last removed rows. It increases with each one, survives overwrites and
-    /// restores, and informs machines that do not have the erasure log.
+    /// restores, and informs machines that do not have the erasure log. Replacing a damaged state counts
+    /// as an erasure, because that state may have recorded one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erased_at: Option<DateTime<Utc>>,
     #[serde(default, skip_serializing_if = "LabelPendingIntervals::is_empty")]

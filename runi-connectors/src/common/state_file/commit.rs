@@ -410,9 +410,13 @@ impl StateCommit {
             document.claims.push(claim);
             return false;
         }
-        let Ok(state) = self.next_state(document, stamps) else {
+        let Ok(mut state) = self.next_state(document, stamps) else {
             return false;
         };
+        // The integrity of the rows does not show this if the load overwrites all of them.
+        if std::mem::take(&mut document.is_damaged) {
+            state.erased_at = self.plan.update.planned_at();
+        }
 
         document.state = Some(state);
         document

@@ -96,6 +96,8 @@ fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
     let (file, directory) = (single_file(), partitions());
     for fixture in [&file, &directory] {
         fixture.load_of("a", &[1, 2]).run();
+        assert_eq!(fixture.stored().state.unwrap().erased_at, None);
+
         fs::write(state_file(fixture), "damaged").unwrap();
         assert_eq!(fixture.stored().state, None);
     }
@@ -111,6 +113,11 @@ fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
     load.run();
     assert_eq!(directory.ids(), [1, 2, 3]);
     assert_eq!(directory.stored().integrity, RowIntegrity::Intact);
+
+    // The damaged state may have recorded an erasure.
+    for fixture in [&file, &directory] {
+        assert!(fixture.stored().state.unwrap().erased_at.is_some());
+    }
 }
 
 #[test]

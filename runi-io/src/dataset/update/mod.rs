@@ -15,6 +15,7 @@ use super::{
     LoadRecord, OldestRuns, Resolution, RowTimes, StateConflict, StoredCheckpoint,
     StoredTombstones, TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
 };
+use chrono::{DateTime, Utc};
 use runi_model::document::DocumentVersion;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -734,6 +735,13 @@ impl StateUpdate {
             && Precondition::of(current, &self.spec, &self.change) == self.precondition
     }
 
+    /// When the update was planned, to the millisecond.
+    #[must_use]
+    pub fn planned_at(&self) -> Option<DateTime<Utc>> {
+        let (seconds, nanoseconds) = self.commit.get_timestamp()?.to_unix();
+        DateTime::from_timestamp(seconds.try_into().ok()?, nanoseconds)
+    }
+
     fn initial_state(&self) -> DatasetState {
         DatasetState {
             version: DocumentVersion,
@@ -746,7 +754,8 @@ impl StateUpdate {
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             erasure: None,
-            erased_at: None,
+            // A lost state may have recorded an erasure at any time before this commit.
+            erased_at: self.planned_at().filter(|_| self.baseline.had_state()),
             label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
             row_count: (!self.baseline.has_rows).then_some(0),
