@@ -133,6 +133,14 @@ pub(crate) fn compare(
     })
 }
 
+/// Applies [`Shell::complete_commands`] to the findings.
+pub(crate) fn complete_commands(diff: &mut WorkspaceDiff, shell: &Shell) {
+    for finding in diff.items.iter_mut().flat_map(|item| &mut item.findings) {
+        finding.change.message = shell.complete_commands(&finding.change.message);
+        finding.help = shell.complete_commands(&finding.help);
+    }
+}
+
 /// Runs the scenarios that differ between the base and the head, and compares their outputs.
 fn compare_rows(
     [base, head]: [(&Workspace, &[Pipeline]); 2],

@@ -4,6 +4,7 @@ use crate::cli::{ColorChoice, CommandScope, GlobalArgs};
 use crate::error::CommandError;
 use crate::logging;
 use anstream::AutoStream;
+use runi_model::record::RunRecord;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -170,6 +171,16 @@ impl Shell {
     /// See [`CommandScope::complete`]. Status lines, warnings, notes, help and errors need no call.
     pub(crate) fn complete_commands(&self, message: &str) -> String {
         self.scope.borrow().complete(message)
+    }
+
+    /// A copy of `record` for JSON output, with complete commands in its error and its notices.
+    pub(crate) fn complete_record(&self, record: &RunRecord) -> RunRecord {
+        let mut record = record.clone();
+        let error = record.error.as_mut().map(|error| &mut error.message);
+        for message in record.notices.iter_mut().chain(error) {
+            *message = self.complete_commands(message);
+        }
+        record
     }
 
     /// Makes later messages suggest commands for the environment and the variables of `global`.

@@ -259,6 +259,7 @@ fn print_results(
                     .any(|known| known.code == problem.code && known.span == problem.span)
             });
         }
+        comparison::complete_commands(&mut diff, shell);
         shell.print(&diff_to_text(&diff, shell.colors_stdout(), false));
     }
 }

@@ -101,11 +101,16 @@ pub(super) fn exec(
         today: args.today,
     };
     let WorkspaceComparison {
-        diff,
+        mut diff,
         workspace,
         prefix,
         ..
     } = comparison::compare(&request, &options, global, shell)?;
+
+    // The other formats are read in a pull request, by people who have their own checkout.
+    if matches!(args.format, DiffFormat::Human | DiffFormat::Json) {
+        comparison::complete_commands(&mut diff, shell);
+    }
 
     match args.format {
         DiffFormat::Human => {

@@ -465,7 +465,8 @@ fn report(
     runs.iter()
         .for_each(|outcome| print_outcome(outcome, is_json, shell));
     if is_json {
-        let runs: Vec<_> = runs.iter().map(|outcome| &outcome.record).collect();
+        let records = runs.iter().map(|outcome| &outcome.record);
+        let runs: Vec<_> = records.map(|it| shell.complete_record(it)).collect();
         shell.print_json(
             &json!({ "runs": runs, "rejected": rejected, "replayed_before": before }),
         )?;

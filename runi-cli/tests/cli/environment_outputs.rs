@@ -913,6 +913,23 @@ fn a_suggested_command_acts_on_the_environment_of_the_failed_one() {
 
     let failed = space.runi(&["-C", "in", "run", "--env", "alice"]).exits(1);
     failed.stderr_has(&["`runi -C in run load --accept-gaps --env alice`"]);
+
+    let failed = space.runi(&["-C", "in", "run", "--env", "alice", "--format", "json"]);
+    failed
+        .exits(1)
+        .stdout_has(&["`runi -C in run load --accept-gaps --env alice`"]);
+}
+
+#[test]
+fn a_comparison_suggests_commands_for_its_environment() {
+    let space = merged_sales().committed();
+    space.replace("contracts/sale.contract", "@key(id)", "@key(amount)");
+
+    for format in ["human", "json"] {
+        space
+            .runi(&["-C", "in", "diff", "--env", "prod", "--format", format])
+            .stdout_has(&["`runi -C in run load --full-refresh --env prod`"]);
+    }
 }
 
 #[test]

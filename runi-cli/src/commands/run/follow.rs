@@ -71,11 +71,12 @@ struct BatchReport<'a> {
 }
 
 fn print_batch(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
-    let (record, profile) = (&outcome.record, outcome.profile.as_ref());
+    let record = &shell.complete_record(&outcome.record);
+    let profile = outcome.profile.as_ref();
     match serde_json::to_string(&BatchReport { record, profile }) {
         Ok(json) if is_json => shell.print(&format!("{json}\n")),
         _ => {
-            shell.print(&shell.complete_commands(&batch_line(record)));
+            shell.print(&batch_line(record));
             if let Some(profile) = profile {
                 shell.print(&profile_table(profile));
             }

@@ -217,7 +217,7 @@ pub(super) fn exec(
         if is_json && args.is_preview() {
             shell.print_json(&preview::to_json(&[], &[]))?;
         } else if is_json {
-            shell.print_json(&to_json(&RunnerSummary::default(), args))?;
+            shell.print_json(&to_json(&RunnerSummary::default(), args, shell))?;
         }
         return Ok(Exit::Ok);
     }
@@ -294,7 +294,7 @@ pub(super) fn exec(
         OutputSigner::new(&key_name, &key, &options, shell).sign_all(pipelines, &summary)
     });
     if is_json {
-        let mut report = to_json(&summary, args);
+        let mut report = to_json(&summary, args, shell);
         if global.slice.is_some() && summary.category().is_none() {
             add_intervals(&mut report, pipelines, &options, shell);
         }
@@ -570,8 +570,9 @@ fn add_intervals(report: &mut Value, pipelines: &[Pipeline], options: &RunOption
     report["loaded_intervals"] = json!(loaded_intervals(pipeline, options).unwrap_or_default());
 }
 
-fn to_json(summary: &RunnerSummary, args: &RunArgs) -> Value {
-    let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
+fn to_json(summary: &RunnerSummary, args: &RunArgs, shell: &Shell) -> Value {
+    let records = summary.runs.iter().map(|outcome| &outcome.record);
+    let runs: Vec<RunRecord> = records.map(|it| shell.complete_record(it)).collect();
     let quarantined: Vec<_> = summary
         .runs
         .iter()
