@@ -31,7 +31,6 @@ use runi_io::source::{
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::quoted_list;
 use runi_model::diagnostics::run::{REFRESH_INPUT_MISSING, STATE_DIVERGED};
-use runi_model::document::DocumentVersion;
 use runi_model::glob::literal_prefix;
 use runi_model::ir::{
     NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat, WriteMode,
@@ -40,20 +39,40 @@ use runi_model::record::{BatchRecord, RunRecord};
 use runi_model::text::quoted;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufWriter, Read as _};
+use std::io::{self, BufWriter, Read as _, Write as _};
 use std::sync::Arc;
 
 /// The number of skipped copies that the notices of one run name. The others are counted.
 const MAX_NAMED_COPIES: usize = 20;
 
 /// The maximum decompressed size, which guards against corrupt or malicious checkpoints. It is
-/// enough for about five million files.
+/// enough for about seven million files.
 const MAX_BYTES: u64 = 1 << 30;
+
+/// The format of an encoded [`RunCheckpoint`], which is always compressed with zstd.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct CheckpointVersion(u32);
+
+impl CheckpointVersion {
+    /// A JSON document that includes the files.
+    const JSON: Self = Self(1);
+    /// A line of JSON, followed by the files in the [postcard] format. Each run decodes and encodes
+    /// all files, which is several times slower in JSON.
+    ///
+    /// [postcard]: https://postcard.jamesmunns.com/wire-format
+    const BINARY_FILES: Self = Self(2);
+}
+
+impl Default for CheckpointVersion {
+    fn default() -> Self {
+        Self::BINARY_FILES
+    }
+}
 
 /// The checkpoint that a table stores with each batch.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RunCheckpoint {
-    version: DocumentVersion<1>,
+    version: CheckpointVersion,
     pub(super) id: i64,
     /// The ID of the checkpoint that the batch resumed from.
     from: i64,
@@ -131,20 +150,40 @@ impl RunCheckpoint {
         })
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
-        // The text is about five times as large. Growing the buffer would copy it repeatedly.
-        let mut text = Vec::with_capacity(bytes.len().saturating_mul(8).min(1 << 28));
-        zstd::Decoder::new(bytes)?
+    pub(super) fn decode(compressed: &[u8]) -> io::Result<Self> {
+        // The content is about three times as large. Growing the buffer would copy it repeatedly.
+        let mut bytes = Vec::with_capacity(compressed.len().saturating_mul(4).min(1 << 28));
+        zstd::Decoder::new(compressed)?
             .take(MAX_BYTES)
-            .read_to_end(&mut text)?;
-        Ok(serde_json::from_slice(&text)?)
+            .read_to_end(&mut bytes)?;
+
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        let mut checkpoint: Self = serde_json::from_slice(parts.next().unwrap_or_default())?;
+
+        match std::mem::take(&mut checkpoint.version) {
+            CheckpointVersion::JSON => {}
+            CheckpointVersion::BINARY_FILES => {
+                let files = postcard::from_bytes(parts.next().unwrap_or_default());
+                (checkpoint.before.files, checkpoint.added.files) =
+                    files.map_err(io::Error::other)?;
+            }
+            CheckpointVersion(other) => {
+                let message = format!("it has version {other}, which this build cannot read");
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+            }
+        }
+        Ok(checkpoint)
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
-        // The text of 100,000 files has 30 MB, so it is compressed while it is written.
-        let mut text = BufWriter::with_capacity(1 << 17, zstd::Encoder::new(Vec::new(), 1)?);
-        serde_json::to_writer(&mut text, self)?;
-        text.into_inner()?.finish()
+        // 100,000 files take 15 MB, so they are compressed while they are written.
+        let mut output = BufWriter::with_capacity(1 << 17, zstd::Encoder::new(Vec::new(), 1)?);
+        serde_json::to_writer(&mut output, self)?;
+        output.write_all(b"\n")?;
+
+        let files = (&self.before.files, &self.added.files);
+        postcard::to_io(&files, &mut output).map_err(io::Error::other)?;
+        output.into_inner()?.finish()
     }
 }
 
@@ -961,11 +1000,11 @@ pub(super) fn load_checkpoint(
     };
 
     RunCheckpoint::decode(&stored.bytes).map_err(|error| {
-        let why = format!(
-            "the checkpoint in its table cannot be read: {error}; reload it with \
-             `runi run {} --full-refresh`",
-            pipeline.slug
-        );
+        let remedy = match error.kind() {
+            io::ErrorKind::Unsupported => "upgrade Runi".to_owned(),
+            _ => format!("reload it with `runi run {} --full-refresh`", pipeline.slug),
+        };
+        let why = format!("the checkpoint in its table cannot be read: {error}; {remedy}");
         checkpoint_error(&sink.name, &why)
     })
 }
@@ -1056,4 +1095,56 @@ fn diverged_error(pipeline: &Pipeline, tables: &[CheckpointedSink<'_>]) -> Engin
 
 fn milliseconds(time: DateTime<Utc>) -> u64 {
     u64::try_from(time.timestamp_millis()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file with all fields, in version 1.
+    const JSON_FILES: &str = r#"{"a": {"bytes": 1, "digest": "d", "records": 2, "at": 3,
+        "arrival": 4, "identity": "05", "other_identities": ["06"],
+        "heads": [{"source": "s", "fingerprint": "07", "first_record": "08", "digest": "e"}],
+        "replaced_heads": [{"source": "t", "fingerprint": "09", "digest": "f", "has_gap": true,
+            "bytes": 11, "records": 12}],
+        "supersedes": ["b"]}}"#;
+
+    /// The same in version 2, followed by no added files.
+    const BINARY_FILES: &[u8] = b"\x01\x01a\x01\x01d\x02\x03\
+        \x04\x01\x05\x01\x06\
+        \x01\x01s\x01\x07\x01\x08\x01\x01e\x00\
+        \x01\x01t\x09\x01f\x01\x0b\x0c\
+        \x01\x01b\
+        \x00";
+
+    fn decode(version: u32, inline_files: &str, rest: &[u8]) -> io::Result<RunCheckpoint> {
+        let document = format!(
+            r#"{{"version": {version}, "id": 3, "from": 1, "inputs": null,
+                "before": {{{inline_files} "sources": {{}}}}, "added": {{"sources": {{}}}}}}"#
+        );
+        let bytes = [document.replace('\n', "").as_bytes(), rest].concat();
+        RunCheckpoint::decode(&zstd::encode_all(bytes.as_slice(), 1)?)
+    }
+
+    #[test]
+    fn both_versions_describe_the_same_files() {
+        let first = decode(1, &format!(r#""files": {JSON_FILES},"#), b"").unwrap();
+        let second = decode(2, "", &[b"\n", BINARY_FILES].concat()).unwrap();
+        assert_eq!(format!("{first:?}"), format!("{second:?}"));
+
+        let upgraded = zstd::decode_all(first.encode().unwrap().as_slice()).unwrap();
+        assert!(upgraded.starts_with(br#"{"version":2,"#));
+        assert!(upgraded.ends_with(BINARY_FILES));
+    }
+
+    #[test]
+    fn missing_files_and_later_versions_are_errors() {
+        let rest = [b"\n", BINARY_FILES].concat();
+        for length in 0..rest.len() {
+            assert!(decode(2, "", &rest[..length]).is_err(), "{length}");
+        }
+
+        let error = decode(3, "", &rest).unwrap_err();
+        assert!(error.to_string().contains("version 3"), "{error}");
+    }
 }

@@ -31,23 +31,22 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub type Decompress<'a> = &'a (dyn Fn(&DataFile) -> Result<Box<dyn Read>, StorageError> + Sync);
 
 /// What a checkpoint stores about the rows that one source has delivered from a file.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredHead {
     /// The view name of the source.
     pub(super) source: String,
     /// `None` if the file was skipped as a copy, and so has delivered no rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub(super) fingerprint: Option<Fingerprint>,
     /// See [`FileHead::first_record`]. `None` if the file has a single record, or if the scenario reads
     /// sensitive fields, because it could confirm a guess of their values.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub(super) first_record: Option<Fingerprint>,
-    /// The digest of the delivered content, if it is not that of the stored file: the file is
-    /// compressed, or has been replaced.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The digest of the decompressed content, if the file is compressed.
+    #[serde(default)]
     pub(super) digest: Option<String>,
     /// Whether some of its records may not have been delivered, as after `--accept-gaps`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub(super) has_gap: bool,
 }
 
@@ -64,8 +63,14 @@ impl StoredHead {
 /// Delivered content whose name another content has taken.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplacedHead {
-    #[serde(flatten)]
-    pub(super) head: StoredHead,
+    /// The view name of the source.
+    pub(super) source: String,
+    pub(super) fingerprint: Fingerprint,
+    /// The digest of the delivered content.
+    pub(super) digest: String,
+    /// See [`StoredHead::has_gap`].
+    #[serde(default)]
+    pub(super) has_gap: bool,
     /// The size of the stored file.
     #[serde(default)]
     pub(super) bytes: u64,

@@ -14,7 +14,7 @@ use runi_model::ir::Compression;
 use runi_model::lock;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::fs::{File, Metadata};
+use std::fs::{File, FileType, Metadata};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
@@ -432,6 +432,13 @@ fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
+/// The number of directory levels that are listed in parallel. Each one needs much more of the stack
+/// than a sequential level.
+const PARALLEL_LEVELS: usize = 4;
+
+/// Fewer paths are matched faster than another thread wakes up.
+const MIN_PARALLEL_PATHS: usize = 1024;
+
 /// What [`walk`] finds, sorted by path.
 #[derive(Default)]
 struct DirectoryEntries {
@@ -471,10 +478,10 @@ fn list_directory(
 ) -> Result<Vec<ListedPath>, StorageError> {
     let matcher = matcher(pattern)
         .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
-    let mut entries = DirectoryEntries::default();
-    if is_directory(base)? {
-        walk(base, include_hidden, &mut entries)?;
+    if !is_directory(base)? {
+        return Ok(Vec::new());
     }
+    let entries = walk(base, include_hidden, PARALLEL_LEVELS)?;
 
     for link in &entries.unfollowed_links {
         let name = link.strip_prefix(base).unwrap_or(link);
@@ -495,9 +502,13 @@ fn list_directory(
         }
     }
 
-    let mut files = entries.files;
-    files.retain(|file| relative_to(&file.path, base).is_some_and(|name| matcher.is_match(name)));
-    Ok(files)
+    let is_match =
+        |file: &ListedPath| relative_to(&file.path, base).is_some_and(|it| matcher.is_match(it));
+    let files = entries
+        .files
+        .into_par_iter()
+        .with_min_len(MIN_PARALLEL_PATHS);
+    Ok(files.filter(is_match).collect())
 }
 
 /// The target of `link` relative to `base`, if [`walk`] has visited it.
@@ -537,8 +548,46 @@ fn link_name(spec: &SourceSpec<'_>, link: &Path) -> String {
 fn walk(
     directory: &Path,
     include_hidden: bool,
-    found: &mut DirectoryEntries,
-) -> Result<(), StorageError> {
+    parallel_levels: usize,
+) -> Result<DirectoryEntries, StorageError> {
+    let entries = read_directory(directory, include_hidden)?;
+
+    // Following a link to a directory could cause a loop, or read the same files twice.
+    let subdirectories: Vec<_> = entries.iter().filter(|(_, kind)| kind.is_dir()).collect();
+    let mut listings = Vec::new();
+    if let Some(levels) = parallel_levels.checked_sub(1) {
+        listings = subdirectories
+            .into_par_iter()
+            .map(|(path, _)| walk(path, include_hidden, levels))
+            .collect();
+    } else {
+        for (path, _) in subdirectories {
+            listings.push(walk(path, include_hidden, 0));
+        }
+    }
+
+    let mut listings = listings.into_iter();
+    let mut found = DirectoryEntries::default();
+    for (path, kind) in entries {
+        let is_link = kind.is_symlink();
+        if kind.is_dir() {
+            let nested = listings.next().transpose()?.unwrap_or_default();
+            found.files.extend(nested.files);
+            found.unfollowed_links.extend(nested.unfollowed_links);
+        } else if is_link && stat(&path).is_ok_and(|it| it.is_none_or(|target| target.is_dir())) {
+            found.unfollowed_links.push(path);
+        } else {
+            found.files.push(ListedPath { path, is_link });
+        }
+    }
+    Ok(found)
+}
+
+/// The entries of one directory that a source may read, sorted by name.
+fn read_directory(
+    directory: &Path,
+    include_hidden: bool,
+) -> Result<Vec<(PathBuf, FileType)>, StorageError> {
     let read_error = |error| StorageError::io("read", directory)(error);
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(read_error)? {
@@ -550,19 +599,8 @@ fn walk(
     }
     entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
 
-    for (name, kind) in entries {
-        let path = directory.join(name);
-        let is_link = kind.is_symlink();
-        // Following a link to a directory could cause a loop, or read the same files twice.
-        if kind.is_dir() {
-            walk(&path, include_hidden, found)?;
-        } else if is_link && stat(&path).is_ok_and(|it| it.is_none_or(|target| target.is_dir())) {
-            found.unfollowed_links.push(path);
-        } else {
-            found.files.push(ListedPath { path, is_link });
-        }
-    }
-    Ok(())
+    let with_path = |(name, kind)| (directory.join(name), kind);
+    Ok(entries.into_iter().map(with_path).collect())
 }
 
 fn glob(spec: &SourceSpec<'_>) -> Result<Vec<ListedPath>, StorageError> {

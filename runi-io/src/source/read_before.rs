@@ -37,6 +37,9 @@ const MAX_ORIGINALS: usize = 16;
 pub type ReadFiles = BTreeMap<String, FileStamp>;
 
 /// The content of a file when it was read.
+///
+/// Checkpoints store its fields by position, including those of its heads. So any change of them
+/// needs a new checkpoint version.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FileStamp {
     pub bytes: u64,
@@ -50,20 +53,20 @@ pub struct FileStamp {
     pub arrival: u64,
     /// Of [`DataFile::identity`] and the path of the source, so that a file which moves to another
     /// source is new there.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub identity: Option<Fingerprint>,
     /// The same for each other source that has read the file.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub other_identities: Vec<Fingerprint>,
     /// Recognizes copies of the file, for each source that looks for them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub heads: Vec<StoredHead>,
     /// The heads of the delivered contents that this one has replaced. Their copies can still
     /// arrive, as when a rotated log is compressed.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default)]
     pub replaced_heads: BTreeSet<ReplacedHead>,
     /// The hidden names of the file's earlier contents, which [`add_files`] removes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub supersedes: Vec<String>,
 }
 
@@ -95,17 +98,45 @@ impl FileStamp {
     /// Takes over the record of what was delivered from the `earlier` content under its name.
     fn replace(&mut self, earlier: Self) {
         self.replaced_heads.extend(earlier.replaced_heads);
-        for mut head in earlier.heads {
-            if head.fingerprint.is_some() && earlier.records > 0 {
-                head.digest.get_or_insert_with(|| earlier.digest.clone());
-                head.first_record = None;
+        for head in earlier.heads {
+            if let Some(fingerprint) = head.fingerprint.filter(|_| earlier.records > 0) {
                 self.replaced_heads.insert(ReplacedHead {
-                    head,
+                    source: head.source,
+                    fingerprint,
+                    digest: head.digest.unwrap_or_else(|| earlier.digest.clone()),
+                    has_gap: head.has_gap,
                     bytes: earlier.bytes,
                     records: earlier.records,
                 });
             }
         }
+    }
+
+    /// The contents that were delivered under this `name`, each with the view name of its source.
+    fn delivered<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'a str, DeliveredContent<'a>)> {
+        let replaced = self.replaced_heads.iter().map(|replaced| {
+            let content = DeliveredContent {
+                name: None,
+                head: replaced.fingerprint,
+                digest: (!replaced.has_gap).then_some(&replaced.digest),
+            };
+            (replaced.source.as_str(), content)
+        });
+
+        let heads = self.heads.iter().filter(|_| self.records > 0);
+        let current = heads.filter_map(move |head| {
+            let digest = head.digest.as_ref().unwrap_or(&self.digest);
+            let content = DeliveredContent {
+                name: (!ReadBefore::is_hidden(name)).then_some(name),
+                head: head.fingerprint?,
+                digest: (!head.has_gap).then_some(digest),
+            };
+            Some((head.source.as_str(), content))
+        });
+        replaced.chain(current)
     }
 
     fn forget_first_record(&mut self) {
@@ -1037,26 +1068,23 @@ impl ReadBefore {
         &'a self,
         spec: &'a SourceSpec<'_>,
     ) -> impl Iterator<Item = DeliveredContent<'a>> {
-        let heads = self.files.iter().flat_map(|(name, stamp)| {
-            let replaced = stamp.replaced_heads.iter().map(|it| (&it.head, false));
-            let current = stamp.heads.iter().filter(|_| stamp.records > 0);
-            let heads = replaced.chain(current.map(|head| (head, true)));
-            heads.map(move |(head, is_current)| (name.as_str(), stamp, head, is_current))
+        let contents = self.files.iter().flat_map(|(name, stamp)| {
+            let delivered = stamp.delivered(name);
+            delivered.map(move |(source, content)| (name, source, content))
         });
 
         let is_of_source = source_matcher(spec);
-        heads.filter_map(move |(name, stamp, head, is_current)| {
+        contents.filter_map(move |(name, source, content)| {
+            if source == spec.name {
+                return Some(content);
+            }
+
             // An unknown view name may be an earlier one of this source. Unless the path confirms
             // this, a copy is rejected, but never skipped.
-            let is_unknown = !self.on_copy.contains_key(&head.source);
-            let is_own = head.source == spec.name || is_unknown && is_of_source(name);
-            let may_be_own = is_own || is_unknown;
-
-            let digest = head.digest.as_ref().unwrap_or(&stamp.digest);
-            Some(DeliveredContent {
-                name: (is_current && !Self::is_hidden(name)).then_some(name),
-                head: head.fingerprint.filter(|_| may_be_own)?,
-                digest: (is_own && !head.has_gap).then_some(digest),
+            let is_unknown = !self.on_copy.contains_key(source);
+            is_unknown.then(|| DeliveredContent {
+                digest: content.digest.filter(|_| is_of_source(name)),
+                ..content
             })
         })
     }
@@ -1107,9 +1135,10 @@ impl ReadBefore {
     ) -> Result<Content, StorageError> {
         let head = self.stored_head(spec, stamp);
         let was_skipped_copy = head.is_some_and(|head| head.fingerprint.is_none());
-        let replaced = stamp.replaced_heads.iter().filter(|it| {
-            it.head.source == spec.name || !self.on_copy.contains_key(&it.head.source)
-        });
+        let replaced = stamp
+            .replaced_heads
+            .iter()
+            .filter(|it| it.source == spec.name || !self.on_copy.contains_key(&it.source));
 
         if stamp.records == 0 || was_skipped_copy {
             Ok(Content::New)
@@ -1248,7 +1277,7 @@ fn resume_position<'a>(
 
     let (mut bytes, mut records) = (stamp.bytes, stamp.records);
     for prefix in prefixes {
-        if prefix.head.digest == Some(digest_up_to(prefix.bytes)?) {
+        if prefix.digest == digest_up_to(prefix.bytes)? {
             (bytes, records) = (prefix.bytes, prefix.records);
         }
     }

@@ -45,7 +45,8 @@ use std::sync::Arc;
 /// What one or more runs have read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct ReadInputs {
-    /// The files of all sources with `since=last`.
+    /// The files of all sources with `since=last`. A checkpoint stores them after its JSON document.
+    #[serde(default, skip_serializing)]
     pub(super) files: Arc<ReadFiles>,
     /// By view name.
     pub(super) sources: BTreeMap<String, SourceCheckpoint>,

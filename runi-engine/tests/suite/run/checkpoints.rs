@@ -224,8 +224,7 @@ fn a_checkpoint_has_no_sensitive_path() {
         let state = runi_io::dataset::DatasetState::decode(bytes).unwrap();
         let writer = state.writers.into_values().next().unwrap();
         let checkpoint = writer.checkpoint.unwrap().bytes;
-        let text = String::from_utf8(zstd::decode_all(&checkpoint[..]).unwrap()).unwrap()
-            + &*String::from_utf8_lossy(bytes);
+        let text = super::cursors::checkpoint_text(&checkpoint) + &*String::from_utf8_lossy(bytes);
         assert!(
             text.contains("digest") && !text.contains("Annabel") && !text.contains("Boris"),
             "{text}"

@@ -393,7 +393,10 @@ fn a_checkpoint_has_no_fingerprint_of_a_sensitive_first_record() {
         fixture.write("in/a.csv", "id,name\n1,Ann\n2,Bob\n");
         fixture.run(1);
 
-        assert_eq!(checkpoints(&fixture).contains("first_record"), is_stored);
+        assert_eq!(
+            checkpoints(&fixture).contains("first_record: Some"),
+            is_stored
+        );
     }
 }
 
@@ -410,7 +413,7 @@ fn a_later_label_removes_the_fingerprints_of_first_records() {
     fixture.write("in/a.csv", "id,name\n1,Ann\n2,Bob\n");
     fixture.run(1);
     let earlier = checkpoints(&fixture);
-    assert!(earlier.contains("first_record"));
+    assert!(earlier.contains("first_record: Some"));
 
     let labeled = "name string @pii(name) @mask(redact)";
     fixture.replace("contracts/person.contract", "name string", labeled);
@@ -420,7 +423,7 @@ fn a_later_label_removes_the_fingerprints_of_first_records() {
     // Each table version keeps its own checkpoint.
     let latest = checkpoints(&fixture).replace(&earlier, "");
     assert!(latest.contains("in/a.csv"), "{latest}");
-    assert!(!latest.contains("first_record"), "{latest}");
+    assert!(!latest.contains("first_record: Some"), "{latest}");
 }
 
 #[test]

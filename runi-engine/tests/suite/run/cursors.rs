@@ -3,6 +3,7 @@
 use super::support::{Fixture, counts, write_foreign_rows};
 use chrono::{TimeDelta, Utc};
 use runi_io::dataset::DatasetState;
+use runi_io::source::ReadFiles;
 use runi_model::record::RunRecord;
 use std::io::Write as _;
 
@@ -56,13 +57,21 @@ fn stored(fixture: &Fixture, column: &str) -> Vec<i64> {
     values
 }
 
-/// The decompressed checkpoints of all versions of the target.
+/// The JSON document of a checkpoint, and the debug output of its files.
+pub(super) fn checkpoint_text(compressed: &[u8]) -> String {
+    let bytes = zstd::decode_all(compressed).unwrap();
+    let (document, files) = bytes.split_at(bytes.iter().position(|it| *it == b'\n').unwrap() + 1);
+    let files: (ReadFiles, ReadFiles) = postcard::from_bytes(files).unwrap();
+    format!("{}{files:?}", str::from_utf8(document).unwrap())
+}
+
+/// The [`checkpoint_text`] of all versions of the target.
 pub(super) fn checkpoints(fixture: &Fixture) -> String {
     let states = fixture.contents("out/dst/_delta_log/_runi");
     let texts = states.values().map(|bytes| {
         let writers = DatasetState::decode(bytes).unwrap().writers;
         let checkpoint = writers.into_values().next().unwrap().checkpoint.unwrap();
-        String::from_utf8(zstd::decode_all(&checkpoint.bytes[..]).unwrap()).unwrap()
+        checkpoint_text(&checkpoint.bytes)
     });
     texts.collect()
 }
