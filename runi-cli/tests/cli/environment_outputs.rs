@@ -528,6 +528,29 @@ fn a_damaged_state_in_the_target_may_hide_an_erasure() {
 }
 
 #[test]
+fn a_truncated_or_deleted_state_of_partitions_may_hide_an_erasure() {
+    let load = copy("load", "in/sales.csv", "out/sales")
+        .replace("@sink(type=csv", "@sink(type=parquet, partition=amount");
+    let space = layered(&(load + &copy("report", "in/sales.csv", "out/report.csv")));
+    space.runi(&["run", "load", "--env", "prod"]).exits(0);
+    space.runi(&["run", "report", "--env", "alice"]).exits(0);
+    erase_in_production(&space);
+    std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
+
+    let assert_is_rejected = || {
+        space
+            .runi(&["promote", "--env", "alice", "--exclude", "load", "--yes"])
+            .exits(1)
+            .stderr_has(&["the state of `prod/out/sales` is damaged or missing"]);
+    };
+    space.write("prod/out/sales/_runi/state", "");
+    assert_is_rejected();
+
+    std::fs::remove_dir_all(space.path("prod/out/sales/_runi")).unwrap();
+    assert_is_rejected();
+}
+
+#[test]
 fn the_repair_of_a_table_counts_as_an_erasure() {
     for repair in [&["--adopt"][..], &["--full-refresh", "--yes"]] {
         let load = copy("load", "in/sales.csv", "out/sales");

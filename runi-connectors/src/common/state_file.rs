@@ -113,7 +113,8 @@ impl StateDocument {
             None if self.is_damaged => LOST.to_owned(),
             None => String::new(),
         };
-        if self.claims.is_empty() {
+        // An empty file would look truncated.
+        if self.claims.is_empty() && !state.is_empty() {
             return state;
         }
 
@@ -128,7 +129,7 @@ impl StateDocument {
             is_damaged: true,
             ..Self::default()
         };
-        let Some((claims, text)) = Self::split(bytes) else {
+        let Some((claims, text)) = Self::split(bytes).filter(|_| !bytes.is_empty()) else {
             return Ok(damaged);
         };
 
@@ -206,6 +207,15 @@ pub(crate) fn locate(root: &Path, path: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_file_is_not_an_empty_document() {
+        let empty = StateDocument::default();
+        let decoded = StateDocument::decode(empty.encode().as_bytes());
+
+        assert_eq!(decoded.unwrap(), empty);
+        assert!(StateDocument::decode(b"").unwrap().is_damaged);
+    }
 
     #[test]
     fn a_damaged_state_stays_lost_during_and_after_a_claim() {

@@ -208,10 +208,15 @@ fn read_state(location: &DataLocation, options: &RunOptions) -> Result<StoredSta
         return Ok(StoredState::Absent);
     };
 
-    store.read_state(&StateTarget {
+    let target = StateTarget {
         root: &options.root,
         location,
-    })
+    };
+    match store.read_state(&target)? {
+        // Only the rows show that a state was deleted.
+        StoredState::Absent if store.load(&target)?.has_lost_state() => Ok(StoredState::Lost),
+        state => Ok(state),
+    }
 }
 
 /// Explains why the damaged state of a `copy` of the `declared` dataset prevents a promotion.
@@ -229,8 +234,8 @@ fn lost_state_conflict(
     };
 
     format!(
-        "the state of `{}` is damaged, so its erasures are unknown; repair it {repair}, and then \
-         recompute the outputs to promote",
+        "the state of `{}` is damaged or missing, so its erasures are unknown; repair it \
+         {repair}, and then recompute the outputs to promote",
         copy.path
     )
 }
