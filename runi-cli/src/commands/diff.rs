@@ -107,10 +107,17 @@ pub(super) fn exec(
         ..
     } = comparison::compare(&request, &options, global, shell)?;
 
-    // The other formats are read in a pull request, by people who have their own checkout. Two
-    // paths are not the workspace of this command.
-    let is_local_format = matches!(args.format, DiffFormat::Human | DiffFormat::Json);
-    if is_local_format && !matches!(request, DiffRequest::Paths(..)) {
+    // Suggested commands apply to the new version.
+    if let DiffRequest::Paths(_, after) = &request
+        && after.is_dir()
+    {
+        shell.set_scope(&GlobalArgs {
+            directory: Some(after.clone()),
+            ..global.clone()
+        });
+    }
+    // The other formats are read in a pull request, by people who have their own checkout.
+    if matches!(args.format, DiffFormat::Human | DiffFormat::Json) {
         comparison::complete_commands(&mut diff, shell);
     }
 

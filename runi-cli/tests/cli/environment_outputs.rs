@@ -953,6 +953,13 @@ fn a_comparison_suggests_commands_for_its_environment() {
             .runi(&["-C", "in", "diff", "--env", "prod", "--format", format])
             .stdout_has(&["`runi -C in run load --full-refresh --env prod`"]);
     }
+
+    let old = merged_sales();
+    old.runi(&["diff", ".", space.root().to_str().unwrap(), "--env", "prod"])
+        .stdout_has(&[&format!(
+            "`runi -C {} run load --full-refresh --env prod`",
+            space.root().display()
+        )]);
 }
 
 #[test]
