@@ -150,6 +150,7 @@ impl From<PromotionError> for CommandError {
             PromotionError::Conflicts(_) => {
                 problems.hint("to publish only some scenarios, name them or use `--exclude`")
             }
+            PromotionError::LostStates(_) => problems,
             PromotionError::Engine(error) => error.into(),
         }
     }

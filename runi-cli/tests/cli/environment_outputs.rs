@@ -507,14 +507,16 @@ fn a_damaged_state_in_the_target_may_hide_an_erasure() {
     space.runi(&["run", "report", "--env", "alice"]).exits(0);
     erase_in_production(&space);
     std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
-    space.write("prod/out/d/_runi/clean.csv.state", "damaged");
     space.write("in/sales.csv", "id,amount\n1,10\n2,-5\n3,20\n");
 
     let promote = ["promote", "--env", "alice", "--yes"];
-    space.runi(&promote).exits(1).stderr_has(&[
-        "the state of `prod/out/d/clean.csv` is damaged",
-        "`runi run clean --env prod --adopt`",
-    ]);
+    for content in ["damaged", ""] {
+        space.write("prod/out/d/_runi/clean.csv.state", content);
+        space.runi(&promote).exits(1).stderr_has(&[
+            "the state of `prod/out/d/clean.csv` is damaged",
+            "`runi run clean --env prod --adopt`",
+        ]);
+    }
     assert!(!space.exists("prod/out/report.csv"));
 
     space.write("in/sales.csv", "id,amount\n2,-5\n3,20\n");
@@ -528,7 +530,7 @@ fn a_damaged_state_in_the_target_may_hide_an_erasure() {
 }
 
 #[test]
-fn a_truncated_or_deleted_state_of_partitions_may_hide_an_erasure() {
+fn a_deleted_state_of_partitions_may_hide_an_erasure() {
     let load = copy("load", "in/sales.csv", "out/sales")
         .replace("@sink(type=csv", "@sink(type=parquet, partition=amount");
     let space = layered(&(load + &copy("report", "in/sales.csv", "out/report.csv")));
@@ -537,17 +539,13 @@ fn a_truncated_or_deleted_state_of_partitions_may_hide_an_erasure() {
     erase_in_production(&space);
     std::fs::remove_file(space.path(".runi/erasures.jsonl")).unwrap();
 
-    let assert_is_rejected = || {
-        space
-            .runi(&["promote", "--env", "alice", "--exclude", "load", "--yes"])
-            .exits(1)
-            .stderr_has(&["the state of `prod/out/sales` is damaged or missing"]);
-    };
-    space.write("prod/out/sales/_runi/state", "");
-    assert_is_rejected();
-
     std::fs::remove_dir_all(space.path("prod/out/sales/_runi")).unwrap();
-    assert_is_rejected();
+
+    let rejected = space
+        .runi(&["promote", "--env", "alice", "--exclude", "load", "--yes"])
+        .exits(1)
+        .stderr_has(&["the state of `prod/out/sales` is damaged or missing"]);
+    assert!(!rejected.stderr.contains("--exclude"), "it would not help");
 }
 
 #[test]

@@ -68,7 +68,7 @@ const MAX_NAME: usize = 200;
 /// Starts the line with the claims, which precedes the state.
 const CLAIMS: &str = "claims ";
 
-/// Takes the place of a damaged state until a load records a new one.
+/// Takes the place of a damaged or deleted state until a load records a new one.
 const LOST: &str = "lost";
 
 /// The resolved path or the URL of a state file.
@@ -102,15 +102,15 @@ struct StateDocument {
     state: Option<DatasetState>,
     /// The loads that have begun to change rows, and that the state does not include.
     claims: Vec<Claim>,
-    /// Whether the last state could not be decoded, and no load has replaced it.
-    is_damaged: bool,
+    /// Whether the last state was damaged or deleted, and no load has replaced it yet.
+    is_lost: bool,
 }
 
 impl StateDocument {
     fn encode(&self) -> String {
         let state = match &self.state {
             Some(state) => state.encode(),
-            None if self.is_damaged => LOST.to_owned(),
+            None if self.is_lost => LOST.to_owned(),
             None => String::new(),
         };
         // An empty file would look truncated.
@@ -126,10 +126,13 @@ impl StateDocument {
     /// Fails only if a later version of Runi wrote the state.
     fn decode(bytes: &[u8]) -> io::Result<Self> {
         let damaged = Self {
-            is_damaged: true,
+            is_lost: true,
             ..Self::default()
         };
-        let Some((claims, text)) = Self::split(bytes).filter(|_| !bytes.is_empty()) else {
+        if bytes.is_empty() {
+            return Ok(damaged);
+        }
+        let Some((claims, text)) = Self::split(bytes) else {
             return Ok(damaged);
         };
 
@@ -138,7 +141,7 @@ impl StateDocument {
             Ok(claims) if state.is_some() || text.is_empty() || text == LOST => Self {
                 state,
                 claims,
-                is_damaged: text == LOST,
+                is_lost: text == LOST,
             },
             _ => damaged,
         })
@@ -170,7 +173,7 @@ impl StateDocument {
     fn stored_state(&self) -> StoredState {
         match self.trusted_state() {
             Some(state) => StoredState::Found(Box::new(state)),
-            None if self.is_damaged => StoredState::Lost,
+            None if self.is_lost => StoredState::Lost,
             None => StoredState::Absent,
         }
     }
@@ -214,7 +217,7 @@ mod tests {
         let decoded = StateDocument::decode(empty.encode().as_bytes());
 
         assert_eq!(decoded.unwrap(), empty);
-        assert!(StateDocument::decode(b"").unwrap().is_damaged);
+        assert!(StateDocument::decode(b"").unwrap().is_lost);
     }
 
     #[test]

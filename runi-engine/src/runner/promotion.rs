@@ -54,6 +54,9 @@ pub enum PromotionError {
     /// One explanation for each run that is out of date or must be repeated in the target.
     #[error("{}", .0.join("; "))]
     Conflicts(Vec<String>),
+    /// One explanation for each dataset of the target whose erasures are unknown.
+    #[error("{}", .0.join("; "))]
+    LostStates(Vec<String>),
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -121,22 +124,23 @@ impl<'a> PromotionPlan<'a> {
         erasures.logged = last_logged_erasure(&options.root)?;
 
         let used = self.used_datasets();
-        let mut conflicts = Vec::new();
+        let mut lost = Vec::new();
         for writer in self.workspace {
-            for declared in writer.sinks.iter().map(SinkNode::dataset_location) {
+            for sink in &writer.sinks {
+                let declared = sink.dataset_location();
                 let is_used = used.contains(&declared.path);
                 if !is_used && declared.format.is_database() {
                     continue;
                 }
 
                 for copy in options.connectors.read_locations(&declared).iter() {
-                    match read_state(copy, options) {
+                    match find_state(sink, copy, options) {
                         Ok(StoredState::Found(state)) => {
                             let known = erasures.datasets.entry(state.id).or_default();
                             *known = state.erased_at.max(*known);
                         }
                         Ok(StoredState::Lost) => {
-                            conflicts.push(lost_state_conflict(writer, &declared, copy, options));
+                            lost.push(lost_state_conflict(writer, &declared, copy, options));
                         }
                         Ok(StoredState::Absent) | Err(StorageError::NoInput { .. }) => {}
                         Err(error) if is_used => return Err(EngineError::from(error).into()),
@@ -146,7 +150,10 @@ impl<'a> PromotionPlan<'a> {
             }
         }
 
-        reject_conflicts(conflicts)?;
+        if !lost.is_empty() {
+            lost.dedup();
+            return Err(PromotionError::LostStates(lost));
+        }
         Ok(erasures)
     }
 
@@ -203,7 +210,12 @@ impl<'a> PromotionPlan<'a> {
     }
 }
 
-fn read_state(location: &DataLocation, options: &RunOptions) -> Result<StoredState, StorageError> {
+/// The state of the copy of a sink's dataset at `location`. A deleted one is lost, if the rows show it.
+fn find_state(
+    sink: &SinkNode,
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<StoredState, StorageError> {
     let Some(store) = options.connectors.get(location)?.state() else {
         return Ok(StoredState::Absent);
     };
@@ -212,14 +224,19 @@ fn read_state(location: &DataLocation, options: &RunOptions) -> Result<StoredSta
         root: &options.root,
         location,
     };
+    // Runi tags database tables and names partition files, but `read_state` looks at neither.
+    let format = &location.format;
+    let is_marked = format.is_database() || (!format.is_table() && !sink.partition.is_empty());
+
     match store.read_state(&target)? {
-        // Only the rows show that a state was deleted.
-        StoredState::Absent if store.load(&target)?.has_lost_state() => Ok(StoredState::Lost),
+        StoredState::Absent if is_marked && store.load(&target)?.has_lost_state() => {
+            Ok(StoredState::Lost)
+        }
         state => Ok(state),
     }
 }
 
-/// Explains why the damaged state of a `copy` of the `declared` dataset prevents a promotion.
+/// Explains why the lost state of a `copy` of the `declared` dataset prevents a promotion.
 fn lost_state_conflict(
     writer: &Pipeline,
     declared: &DataLocation,

@@ -97,7 +97,7 @@ impl StateWriter {
             && document.claims.is_empty();
         let stored = StoredDataset {
             state,
-            integrity: if is_lost || document.is_damaged {
+            integrity: if is_lost || document.is_lost {
                 RowIntegrity::Diverged
             } else {
                 RowIntegrity::Intact
@@ -332,6 +332,8 @@ impl StateCommit {
                 ));
             }
 
+            // With a claim, rows without a state would look like those of a first load.
+            document.is_lost |= document.state.is_none() && self.plan.update.replaces_lost_state();
             document.claims.push(claim.clone());
             None
         })
@@ -413,8 +415,8 @@ impl StateCommit {
         let Ok(mut state) = self.next_state(document, stamps) else {
             return false;
         };
-        // The integrity of the rows does not show this if the load overwrites all of them.
-        if std::mem::take(&mut document.is_damaged) {
+        // The plan is unaware of the loss if it overwrites a single file, or resumes a repair.
+        if std::mem::take(&mut document.is_lost) {
             state.erased_at = self.plan.update.planned_at();
         }
 

@@ -78,7 +78,7 @@ pub(crate) fn load_intervals(
     target: &StateTarget<'_>,
 ) -> Result<StoredDataset, StorageError> {
     let document = read_template(stores, target)?;
-    if document.is_damaged {
+    if document.is_lost {
         return Ok(StoredDataset {
             state: None,
             integrity: RowIntegrity::Diverged,

@@ -121,6 +121,27 @@ fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
 }
 
 #[test]
+fn an_interrupted_repair_does_not_hide_that_the_state_was_deleted() {
+    let fixture = partitions();
+    fixture.load_of("a", &[1]).run();
+    fs::remove_file(state_file(&fixture)).unwrap();
+    let mut repair = fixture.load_of("b", &[2]);
+    repair.dataset.resolution = Resolution::Adopt;
+
+    // The commit fails after its claim, and its journal is lost.
+    let prepared = repair.prepare_and_crash();
+    let obstacle = output(&fixture).join("id=2");
+    fs::write(&obstacle, "").unwrap();
+    fixture.connector.sink().unwrap().commit(vec![prepared]);
+    assert!(state_file(&fixture).is_file());
+    assert_eq!(fixture.stored().state, None);
+
+    fs::remove_file(obstacle).unwrap();
+    repair.run();
+    assert!(fixture.stored().state.unwrap().erased_at.is_some());
+}
+
+#[test]
 fn a_missing_partition_is_loaded_again() {
     let fixture = partitions();
     let first = fixture.load_of("a", &[1]).during(DAYS[0]);

@@ -735,6 +735,12 @@ impl StateUpdate {
             && Precondition::of(current, &self.spec, &self.change) == self.precondition
     }
 
+    /// For a dataset without a state, whether the plan has found signs of an earlier one.
+    #[must_use]
+    pub fn replaces_lost_state(&self) -> bool {
+        self.baseline.had_state()
+    }
+
     /// When the update was planned, to the millisecond.
     #[must_use]
     pub fn planned_at(&self) -> Option<DateTime<Utc>> {
@@ -755,7 +761,7 @@ impl StateUpdate {
             masked_labels: BTreeMap::new(),
             erasure: None,
             // A lost state may have recorded an erasure at any time before this commit.
-            erased_at: self.planned_at().filter(|_| self.baseline.had_state()),
+            erased_at: self.planned_at().filter(|_| self.replaces_lost_state()),
             label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
             row_count: (!self.baseline.has_rows).then_some(0),
