@@ -61,6 +61,21 @@ impl CheckpointVersion {
     ///
     /// [postcard]: https://postcard.jamesmunns.com/wire-format
     const BINARY_FILES: Self = Self(2);
+
+    fn check_supported(&self) -> io::Result<()> {
+        if [Self::JSON, Self::BINARY_FILES].contains(self) {
+            return Ok(());
+        }
+
+        let message = format!("it has version {}, which this build cannot read", self.0);
+        Err(io::Error::new(io::ErrorKind::Unsupported, message))
+    }
+}
+
+/// The part of a checkpoint that all versions have.
+#[derive(Deserialize)]
+struct CheckpointHeader {
+    version: CheckpointVersion,
 }
 
 impl Default for CheckpointVersion {
@@ -158,19 +173,22 @@ impl RunCheckpoint {
             .read_to_end(&mut bytes)?;
 
         let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-        let mut checkpoint: Self = serde_json::from_slice(parts.next().unwrap_or_default())?;
+        let document = parts.next().unwrap_or_default();
+        let mut checkpoint: Self = match serde_json::from_slice(document) {
+            Ok(checkpoint) => checkpoint,
+            Err(error) => {
+                // A later version may have other fields.
+                let header: CheckpointHeader = serde_json::from_slice(document)?;
+                header.version.check_supported()?;
+                return Err(error.into());
+            }
+        };
 
-        match std::mem::take(&mut checkpoint.version) {
-            CheckpointVersion::JSON => {}
-            CheckpointVersion::BINARY_FILES => {
-                let files = postcard::from_bytes(parts.next().unwrap_or_default());
-                (checkpoint.before.files, checkpoint.added.files) =
-                    files.map_err(io::Error::other)?;
-            }
-            CheckpointVersion(other) => {
-                let message = format!("it has version {other}, which this build cannot read");
-                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
-            }
+        let version = std::mem::take(&mut checkpoint.version);
+        version.check_supported()?;
+        if version == CheckpointVersion::BINARY_FILES {
+            let files = postcard::from_bytes(parts.next().unwrap_or_default());
+            (checkpoint.before.files, checkpoint.added.files) = files.map_err(io::Error::other)?;
         }
         Ok(checkpoint)
     }
@@ -1144,7 +1162,10 @@ mod tests {
             assert!(decode(2, "", &rest[..length]).is_err(), "{length}");
         }
 
-        let error = decode(3, "", &rest).unwrap_err();
-        assert!(error.to_string().contains("version 3"), "{error}");
+        for changed_fields in ["", r#""files": 7,"#] {
+            let error = decode(3, changed_fields, &rest).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+            assert!(error.to_string().contains("version 3"), "{error}");
+        }
     }
 }
