@@ -188,6 +188,10 @@ impl ScriptDialect for DuckDbDialect {
         true
     }
 
+    fn supports_compensated_sums(&self) -> bool {
+        true
+    }
+
     fn check_overflow(&self, value: String, _: &DataType) -> String {
         value
     }

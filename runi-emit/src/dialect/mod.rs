@@ -50,6 +50,8 @@ pub trait ScriptDialect {
     fn is_case_sensitive(&self) -> bool;
     /// Whether a `full join` works without an equality condition.
     fn supports_non_equi_full_join(&self) -> bool;
+    /// Whether it has the aggregates `fsum` and `favg`.
+    fn supports_compensated_sums(&self) -> bool;
     /// Adds an overflow check to an integer, if the database stores `ty` in a wider type.
     fn check_overflow(&self, value: String, ty: &DataType) -> String;
     /// Makes a string sort by code point.

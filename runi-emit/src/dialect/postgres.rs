@@ -143,6 +143,10 @@ impl ScriptDialect for PostgresDialect {
         false
     }
 
+    fn supports_compensated_sums(&self) -> bool {
+        false
+    }
+
     fn check_overflow(&self, value: String, ty: &DataType) -> String {
         match ty.integer_bounds() {
             Some((min, max)) if min == 0 || *ty == DataType::Int8 => {

@@ -408,6 +408,10 @@ impl TranslationScope<'_> {
                     )),
                 }
             }
+            ("fsum" | "favg", [value]) if self.dialect.supports_compensated_sums() => Ok(of(
+                name,
+                &self.typed(&self.value(value)?, &DataType::Float64)?,
+            )),
             ("stddev" | "stddev_pop" | "var" | "var_pop", [value]) => {
                 let name = if name.ends_with("_pop") {
                     name.to_owned()

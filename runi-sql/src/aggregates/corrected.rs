@@ -37,10 +37,12 @@ const ALREADY_CORRECT: [&str; 4] = ["count", "min", "max", "grouping"];
 
 /// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or
 /// reject it.
-const SUM_BASED: [&str; 14] = [
+const SUM_BASED: [&str; 16] = [
     "corr",
     "covar_pop",
     "covar_samp",
+    "favg",
+    "fsum",
     "regr_avgx",
     "regr_avgy",
     "regr_count",

@@ -1,6 +1,7 @@
 //! Corrected implementations of aggregates and sliding window frames.
 
 pub(crate) mod collected;
+pub(crate) mod compensated;
 pub(crate) mod corrected;
 mod correlation;
 mod distinct_rows;

@@ -26,6 +26,7 @@ use super::temporal_input::{TO_ISO_TEXT, TO_LOCAL_TEXT};
 use super::temporal_text::TEMPORAL_TO_STRING;
 use super::time_limits::SATURATING;
 use crate::aggregates::collected::collecting_aggregates;
+use crate::aggregates::compensated::compensated_aggregates;
 use crate::aggregates::corrected::corrected;
 use crate::aggregates::sums::exact_aggregates;
 use crate::parser::dialect::ContractTypes;
@@ -252,6 +253,7 @@ impl Default for FunctionCatalog {
         let mut aggregates = SessionStateDefaults::default_aggregate_functions();
         aggregates.extend(exact_aggregates());
         aggregates.extend(collecting_aggregates());
+        aggregates.extend(compensated_aggregates());
 
         Self {
             scalar,

@@ -56,6 +56,7 @@ pub(crate) fn measure(name: &str) -> Option<SizeFormula> {
         | "upper"
         | "initcap"
         | "reverse"
+        | "reverse_graphemes"
         | "translate"
         | "encode"
         | "decode"

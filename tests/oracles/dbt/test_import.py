@@ -187,6 +187,30 @@ def test_a_python_model_becomes_a_source_and_tables_are_compared(
     assert compare()["halves"] == (2, 1, 2)
 
 
+def test_functions_that_differ_in_duckdb_give_its_results(runi, monkeypatch, tmp_path):
+    query = """
+        select shop, reverse('e' || chr(769) || shop) as back, corr(x, y) as correlation,
+            corr(x, y) filter (where x > 9) as without_rows, favg(y) as average
+        from {{ ref('items') }} group by shop
+    """
+    files = {
+        "dbt_project.yml": "name: p\nprofile: p\n",
+        "profiles.yml": "p:\n  target: dev\n  outputs:\n    dev: {type: duckdb, path: wh.duckdb}\n",
+        "seeds/items.csv": "shop,x,y\na,1,1\na,1,2\nb,1,1\nb,3,3\nc,1,\n",
+        "models/shops.sql": query,
+    }
+    Workspace(runi, tmp_path, {}).write_all(
+        {f"p/{path}": text for path, text in files.items()}
+    )
+    build(tmp_path / "p", monkeypatch, "--no-compile")
+
+    command = [runi, "import", "dbt", ".", "--out", "../w", "--compare"]
+    result = subprocess.run(command, capture_output=True, text=True)
+
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "2 of 2 tables" in result.stderr
+
+
 def test_a_model_that_was_rewritten_by_hand_is_compared(runi, monkeypatch, tmp_path):
     files = {
         "dbt_project.yml": "name: p\nprofile: p\n",

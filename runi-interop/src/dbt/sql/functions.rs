@@ -45,6 +45,15 @@ const ALIASES: [(&str, &str); 13] = [
     ("mean", "avg"),
 ];
 
+/// DuckDB's `corr`, which is NaN instead of null if there are rows, but one column is constant.
+fn undefined_as_nan(correlation: &Function) -> String {
+    let pairs = Function {
+        name: ObjectName::from(vec![Ident::new("regr_count")]),
+        ..correlation.clone()
+    };
+    format!("coalesce({correlation}, case when {pairs} > 0 then cast('NaN' as float64) end)")
+}
+
 impl ExpressionRewriter<'_, '_> {
     pub(super) fn function(
         &mut self,
@@ -127,7 +136,9 @@ impl ExpressionRewriter<'_, '_> {
             self.note_unverified(&written);
         }
         function.name = ObjectName::from(vec![Ident::new(name)]);
-        Ok(None)
+
+        let is_duckdb_corr = name == "corr" && self.dialect == DbtDialect::DuckDb;
+        Ok(is_duckdb_corr.then(|| undefined_as_nan(function)))
     }
 
     /// Changes the argument of an aggregate, so that its window and its filter stay. Returns the
@@ -190,6 +201,9 @@ impl ExpressionRewriter<'_, '_> {
             }
             ("sha256", [value]) if self.dialect == DbtDialect::DuckDb => {
                 format!("encode(sha256({value}), 'hex')")
+            }
+            ("reverse", [value]) if self.dialect == DbtDialect::DuckDb => {
+                format!("reverse_graphemes({value})")
             }
             ("contains", [list, item]) if matches!(self.type_of(list), DataType::List(_)) => {
                 format!("list_contains({list}, {item})")

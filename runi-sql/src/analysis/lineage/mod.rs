@@ -417,7 +417,7 @@ fn aggregate_nullable(expr: &Expr, scope: &NullabilityScope<'_>) -> bool {
         Expr::AggregateFunction(function)
             if matches!(
                 function.func.name(),
-                "sum" | "min" | "max" | "avg" | "bool_and" | "bool_or"
+                "sum" | "fsum" | "min" | "max" | "avg" | "favg" | "bool_and" | "bool_or"
             ) =>
         {
             function.params.filter.is_some()

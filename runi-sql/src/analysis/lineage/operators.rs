@@ -35,7 +35,9 @@ const NULL_WITHOUT_VALUES: &[&str] = &[
     "avg",
     "bool_and",
     "bool_or",
+    "favg",
     "first_value",
+    "fsum",
     "lag",
     "last_value",
     "lead",
@@ -539,8 +541,8 @@ pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
             .or(MaskSet::VALUE)
             .or(MaskSet::ALONE),
         "array_agg" | "string_agg" => MaskSet::VALUE.or(MaskSet::ALONE),
-        "avg" | "median" => MaskSet::GENERALISE.or(MaskSet::ENCRYPT),
-        "sum" => MaskSet::ENCRYPT,
+        "avg" | "favg" | "median" => MaskSet::GENERALISE.or(MaskSet::ENCRYPT),
+        "sum" | "fsum" => MaskSet::ENCRYPT,
         _ if LOSSY_AGGREGATES.contains(&name) => MaskSet::NONE,
         _ => MaskSet::CONTAINED,
     }

@@ -167,8 +167,6 @@ pub(crate) const MACROS: &[Macro] = &[
     Macro::new(Aggregates, "product(x)", "array_product(array_agg(cast($x as double)) filter (where $x is not null))"),
     Macro::new(Aggregates, "json_agg(value)", "to_json(array_agg($value))"),
     Macro::new(Aggregates, "json_object_agg(key, value)", "json('{' || string_agg(cast(to_json(cast($key as text)) as text) || ':' || coalesce(cast(to_json($value) as text), 'null'), ',') || '}')"),
-    Macro::new(Aggregates, "fsum(x)", "sum(cast($x as double))"),
-    Macro::new(Aggregates, "favg(x)", "avg(cast($x as double))"),
     Macro::new(Aggregates, "weighted_avg(x, weight)", "sum(cast($x as double) * $weight) / nullif(sum($weight) filter (where $x is not null), 0)"),
     Macro::new(Aggregates, "geomean(x)", "exp(avg(ln($x)))"),
     Macro::new(Aggregates, "approx_count_distinct(value)", "cast(approx_distinct($value) as bigint)"),

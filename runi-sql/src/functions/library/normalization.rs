@@ -1,4 +1,4 @@
-//! Functions that give a string its canonical form.
+//! Functions that give a string its canonical form, or follow other rules of Unicode.
 
 use super::ArgumentError;
 use super::kernel::ValueKind::Text;
@@ -8,6 +8,7 @@ use datafusion::common::Result;
 use std::sync::Arc;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
+use unicode_segmentation::UnicodeSegmentation;
 
 const NFC: Kernel = Kernel {
     name: "nfc_normalize",
@@ -28,6 +29,11 @@ pub(super) const KERNELS: &[Kernel] = &[
                 Ok(Some(letters.nfc().collect()))
             })
         },
+        ..NFC
+    },
+    Kernel {
+        name: "reverse_graphemes",
+        evaluate: |args| convert_all(args, |text| Ok(Some(text.graphemes(true).rev().collect()))),
         ..NFC
     },
     Kernel {
