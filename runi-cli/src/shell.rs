@@ -183,9 +183,9 @@ impl Shell {
         record
     }
 
-    /// Makes later messages suggest commands for the environment and the variables of `global`.
-    pub(crate) fn set_scope(&self, global: &GlobalArgs) {
-        self.scope.replace(CommandScope::of(global));
+    /// Makes later messages suggest commands for another scope.
+    pub(crate) fn set_scope(&self, scope: CommandScope) {
+        self.scope.replace(scope);
     }
 
     /// Prints a status line, unless `--quiet` is set. `word` is a verb, and `text` continues it.

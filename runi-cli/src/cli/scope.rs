@@ -16,6 +16,8 @@ const WITHOUT_WORKSPACE: [&str; 4] = ["cluster approve", "docs", "explain", "log
 pub(crate) struct CommandScope {
     directory: Option<String>,
     flags: Vec<(&'static str, Vec<String>)>,
+    /// The arguments that select the versions of `runi diff`, if that is the current command.
+    compared: Vec<String>,
 }
 
 impl CommandScope {
@@ -37,13 +39,22 @@ impl CommandScope {
         Self {
             directory: directory.map(|path| path.to_string_lossy().into_owned()),
             flags,
+            compared: Vec::new(),
+        }
+    }
+
+    /// Makes a suggested `runi diff` compare the versions that these `arguments` select.
+    pub(crate) fn comparing(self, arguments: Vec<String>) -> Self {
+        Self {
+            compared: arguments,
+            ..self
         }
     }
 
     /// Adds each flag to the commands in `message` that accept it and do not have it yet.
     pub(crate) fn complete(&self, message: &str) -> String {
         rewrite_commands(message, |suggested| {
-            let mut command = suggested.to_owned();
+            let mut command = self.with_compared_versions(suggested);
             for (flag, values) in &self.flags {
                 if suggested.split([' ', '=']).any(|word| word == *flag) {
                     continue;
@@ -59,6 +70,23 @@ impl CommandScope {
             }
             self.in_directory(&command).unwrap_or(command)
         })
+    }
+
+    /// The arguments come first, because `--with-data` would take one for its value.
+    fn with_compared_versions(&self, command: &str) -> String {
+        let Some(rest) = command.strip_prefix("runi diff") else {
+            return command.to_owned();
+        };
+
+        let arguments = self
+            .compared
+            .iter()
+            .map(|it| format!(" {}", shell_word(it)));
+        let arguments: String = arguments.collect();
+        if rest.starts_with(&arguments) {
+            return command.to_owned();
+        }
+        format!("runi diff{arguments}{rest}")
     }
 
     /// The command with `-C`, if it needs one.

@@ -260,7 +260,7 @@ fn print_results(
             });
         }
         comparison::complete_commands(&mut diff, shell);
-        shell.print(&diff_to_text(&diff, shell.colors_stdout(), false));
+        shell.print(&diff_to_text(&diff, shell, false));
     }
 }
 

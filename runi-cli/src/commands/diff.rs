@@ -1,6 +1,6 @@
 //! `runi diff`: compares two versions.
 
-use crate::cli::GlobalArgs;
+use crate::cli::{CommandScope, GlobalArgs};
 use crate::comparison::{self, RowComparisonArgs, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
@@ -107,15 +107,7 @@ pub(super) fn exec(
         ..
     } = comparison::compare(&request, &options, global, shell)?;
 
-    // Suggested commands apply to the new version.
-    if let DiffRequest::Paths(_, after) = &request
-        && after.is_dir()
-    {
-        shell.set_scope(&GlobalArgs {
-            directory: Some(after.clone()),
-            ..global.clone()
-        });
-    }
+    shell.set_scope(suggestion_scope(args, global));
     // The other formats are read in a pull request, by people who have their own checkout.
     if matches!(args.format, DiffFormat::Human | DiffFormat::Json) {
         comparison::complete_commands(&mut diff, shell);
@@ -123,7 +115,7 @@ pub(super) fn exec(
 
     match args.format {
         DiffFormat::Human => {
-            shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0));
+            shell.print(&to_text(&diff, shell, global.verbose > 0));
             let is_complete = diff.uncompared().is_empty()
                 && diff.data.iter().all(|data| data.uncompared.is_empty());
             let tone = match (diff.is_denied(), is_complete) {
@@ -156,6 +148,23 @@ pub(super) fn exec(
     } else {
         Exit::Ok
     })
+}
+
+/// Suggested commands apply to the new version, and a suggested `runi diff` compares the same ones.
+fn suggestion_scope(args: &DiffArgs, global: &GlobalArgs) -> CommandScope {
+    let mut global = global.clone();
+    if let DiffRequest::Paths(_, after) = request(args)
+        && after.is_dir()
+    {
+        global.directory = Some(after);
+    }
+
+    let versions = match &args.against {
+        Some(revision) => vec!["--against".to_owned(), revision.clone()],
+        None if args.staged => vec!["--staged".to_owned()],
+        None => args.sides.clone(),
+    };
+    CommandScope::of(&global).comparing(versions)
 }
 
 fn request(args: &DiffArgs) -> DiffRequest {

@@ -1,6 +1,6 @@
 //! `runi promote`: publishes the outputs of one environment in another one.
 
-use crate::cli::{DataFormat, ExcludeArgs, GlobalArgs};
+use crate::cli::{CommandScope, DataFormat, ExcludeArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::interrupt::interrupt_flag;
 use crate::recovery::{self, RecoveryPolicy};
@@ -68,7 +68,7 @@ pub(super) fn exec(
         ..global.clone()
     };
     // From here on, errors concern the target, unless they name an environment.
-    shell.set_scope(&target);
+    shell.set_scope(CommandScope::of(&target));
 
     let selectors: Vec<String> = args
         .scenarios

@@ -961,6 +961,24 @@ fn a_comparison_suggests_commands_for_its_environment() {
 }
 
 #[test]
+fn a_comparison_suggests_comparing_the_same_versions() {
+    let space = space().committed();
+    space.replace(
+        "contracts/sale.contract",
+        "amount  int64  @required",
+        "amount  int64  @required @range(min=0)",
+    );
+
+    for versions in ["--against HEAD", "HEAD"] {
+        let diff: Vec<&str> = ["diff"].into_iter().chain(versions.split(' ')).collect();
+        space.runi(&diff).stdout_has(&[
+            &format!("`runi diff {versions} --with-data`"),
+            &format!("`runi diff {versions} -v`"),
+        ]);
+    }
+}
+
+#[test]
 fn a_replay_hint_names_the_environment() {
     let quarantine = "  @sink(type=delta, mode=append, path=\"out/bad\", on=invalid)\n";
     let load = copy("load", "in/sales.csv", "out/sales")

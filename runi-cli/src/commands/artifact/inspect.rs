@@ -51,9 +51,7 @@ pub(super) fn exec(
         let diff = compare(&artifact, &other, CodeOwners::default())?;
         match args.format {
             DataFormat::Json => shell.print(&diff_json(&diff)),
-            DataFormat::Human => {
-                shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0))
-            }
+            DataFormat::Human => shell.print(&to_text(&diff, shell, global.verbose > 0)),
         }
         shell.status(StatusTone::Note, "Compared", &summary(&diff));
 

@@ -7,16 +7,17 @@ mod short;
 pub(crate) use data::{data_summary, dataset_text};
 
 use crate::render::text::plural;
+use crate::shell::Shell;
 use runi_diff::render::{DecisionCounts, headline};
 use runi_diff::{FindingDecision, SideInfo, WorkspaceDiff};
 
 /// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts
-/// of both versions.
-pub(crate) fn to_text(diff: &WorkspaceDiff, color: bool, all: bool) -> String {
+/// of both versions. `shell` completes the command that shows those.
+pub(crate) fn to_text(diff: &WorkspaceDiff, shell: &Shell, all: bool) -> String {
     let findings = if all {
-        excerpts::to_text(diff, color)
+        excerpts::to_text(diff, shell.colors_stdout())
     } else {
-        short::to_text(diff)
+        short::to_text(diff, shell)
     };
     findings + &diff.data.as_ref().map(data::to_text).unwrap_or_default()
 }

@@ -3,6 +3,7 @@
 
 use super::{by_decision, importance, mark};
 use crate::render::diagnostic::path_and_line;
+use crate::shell::Shell;
 use runi_diff::render::{FindingLocation, SpanLocator, by_severity, describe_evidence, subject};
 use runi_diff::{DiffFinding, FindingDecision, ItemStatus, LiveDrift, WorkspaceDiff};
 use runi_model::compatibility::CompatibilityVerdict;
@@ -45,7 +46,7 @@ impl SummaryBlock {
     }
 }
 
-pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
+pub(super) fn to_text(diff: &WorkspaceDiff, shell: &Shell) -> String {
     let mut blocks = problems(diff);
     blocks.extend(changes(diff));
     let moved = diff
@@ -95,7 +96,8 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
     }
 
     if has_changes {
-        out.push_str("`runi diff -v` shows everything, with excerpts of both versions\n");
+        let footer = "`runi diff -v` shows everything, with excerpts of both versions\n";
+        out.push_str(&shell.complete_commands(footer));
     }
     out
 }

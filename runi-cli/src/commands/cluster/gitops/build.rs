@@ -181,7 +181,7 @@ fn check_changes(
     shell.print(
         "`[policy]` requires `changes`, and a change since the version that runs is denied:",
     );
-    shell.print(&to_text(&diff, false, false));
+    shell.print(&to_text(&diff, shell, false));
     Err(CommandError::problems("a change is denied")
         .hint("correct it, or accept it as `runi diff` says"))
 }
