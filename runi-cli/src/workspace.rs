@@ -145,13 +145,6 @@ pub(crate) fn select(
     Ok((workspace, selected))
 }
 
-/// All scenarios that compile, whatever errors the others have.
-pub(crate) fn compilable(global: &GlobalArgs) -> Result<Vec<Pipeline>, CommandError> {
-    let (workspace, report) = check(global)?;
-    let paths = workspace.scenarios().map(|(path, _)| path).collect();
-    Ok(workspace.runnable_in(&*engine(), &report, &paths).pipelines)
-}
-
 /// Lists the warnings of the selected scenarios, because they often explain a wrong result.
 pub(crate) fn print_warnings(
     global: &GlobalArgs,

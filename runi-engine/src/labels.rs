@@ -11,11 +11,11 @@ use runi_io::connector::{
     Connector, OutputRedirect, STATE_DIRECTORY, StateStore, StateTarget, StoredState,
 };
 use runi_io::dataset::{
-    DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, OldestRuns,
-    Resolution, RowAge, RowIntegrity, StoredColumn, ValidationRecord, WriterState,
+    DatasetLayout, DatasetState, Fingerprint, LabelPendingIntervals, LoadRecord, Resolution,
+    RowIntegrity, StoredColumn, ValidationRecord, WriterState,
 };
 use runi_io::source::local::{ListedPath, check_inside, display_path, list_paths};
-use runi_io::source::{DELTA_LOG, DataFile, ReadOptions, SourceSpec};
+use runi_io::source::{DELTA_LOG, ReadOptions, SourceSpec};
 use runi_io::{ErrorCategory, StorageError};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::diagnostics::run::{STATE_UNREADABLE, STORED_LABEL_LOST};
@@ -25,7 +25,7 @@ use runi_model::ir::{
     DataLocation, Pipeline, PipelineNode, RecordFormat, SinkNode, SourceColumnMatch, SourceNode,
     StorageFormat, UpstreamSink, is_bucket, is_interval_template,
 };
-use runi_model::location_pattern::{LocationPattern, is_same_location};
+use runi_model::location_pattern::is_same_location;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -115,8 +115,6 @@ pub(crate) struct StoredSources {
     pub(crate) validations: BTreeMap<String, ValidationRecord>,
     /// By source.
     pub(crate) incomplete_columns: BTreeMap<String, Vec<IncompleteColumn>>,
-    /// The oldest runs that the rows of any source derive from.
-    pub(crate) oldest_runs: OldestRuns,
 }
 
 /// A column that is null in the rows that a dataset had before it was added.
@@ -160,10 +158,6 @@ pub(crate) fn check_sources(
         sources.labeled_columns.insert(node.name.clone(), names);
         if let Some(record) = found.iter().find_map(|rows| rows.validation.clone()) {
             sources.validations.insert(node.name.clone(), record);
-        }
-        for rows in &found {
-            let reader = options.connectors.outputs();
-            sources.oldest_runs.merge(&rows.oldest_runs(reader));
         }
         let states = found.iter_mut().filter_map(|rows| rows.state.take());
         sources.states.insert(node.name.clone(), states.collect());
@@ -411,8 +405,6 @@ impl FoundRows {
             Ok(DatasetRows::Known(mut rows)) => {
                 for found in &mut rows {
                     dataset.label_unmasked(found);
-                    found.environment = dataset.environment().map(str::to_owned);
-                    found.has_sink = !dataset.writers.is_empty();
                 }
                 return Ok(Some(rows));
             }
@@ -474,13 +466,6 @@ struct StoredRows {
     /// The slug of a scenario that has written them.
     writer: String,
     kind: RowsKind,
-    /// See [`DatasetRead::environment`].
-    environment: Option<String>,
-    /// Whether a sink of the workspace has exactly the path of the dataset.
-    has_sink: bool,
-    /// Whether the source may read other rows than the state describes: another tool has changed
-    /// them, or the source selects an earlier version.
-    may_differ: bool,
     /// Only the rows with the current layout of a dataset have it.
     state: Option<DatasetState>,
     loads: Vec<LoadRecord>,
@@ -521,9 +506,6 @@ impl StoredRows {
             layout,
             writer: writer.to_owned(),
             kind,
-            environment: None,
-            has_sink: false,
-            may_differ: false,
             state: None,
             loads: Vec::new(),
             code_versions: Vec::new(),
@@ -569,33 +551,6 @@ impl StoredRows {
             found.push(rows(layout, RowsKind::Unrecorded(first, last)));
         }
         found
-    }
-
-    /// The age of the rows once a run with the outputs of `reader` has read them.
-    fn oldest_runs(&self, reader: Option<&OutputRedirect>) -> OldestRuns {
-        let mut runs = self.stored_runs();
-        if let Some((state, reader)) = self.state.as_ref().zip(reader)
-            && self.environment.as_ref() != Some(&reader.environment)
-        {
-            let owner = self.environment.as_deref().filter(|_| self.has_sink);
-            runs.add(&reader.environment, &RowAge::of_read(state, owner));
-        }
-        runs
-    }
-
-    fn stored_runs(&self) -> OldestRuns {
-        let runs = self.state.as_ref().map(DatasetState::oldest_runs);
-        let mut runs = runs.unwrap_or_default();
-
-        match (&self.environment, &self.kind) {
-            // The state of the current rows covers the outdated ones too.
-            (None, _) | (_, RowsKind::Outdated(..)) => runs,
-            (Some(environment), _) if self.may_differ => {
-                runs.add_unknown(environment);
-                runs
-            }
-            (Some(environment), _) => runs.stored_in(environment),
-        }
     }
 
     fn incomplete_columns(&self) -> impl Iterator<Item = IncompleteColumn> {
@@ -728,7 +683,7 @@ impl RowSearch<'_> {
 
         if self.is_previous_output && connectors.own_copy(self.location).is_some() {
             let own = copies.next();
-            return found.read(own.as_ref().unwrap_or(&declared), Lookup::ExistingRows);
+            return found.read(own.as_ref().unwrap_or(&declared), lookup);
         }
 
         for copy in copies {
@@ -755,7 +710,6 @@ impl RowSearch<'_> {
             search: self,
             location: self.location.with_template(Some(path)),
             source: self.location.clone(),
-            outputs: None,
             writers,
         }
     }
@@ -905,30 +859,19 @@ struct DatasetRead<'a> {
     location: DataLocation,
     /// The location of the source, in the same environment.
     source: DataLocation,
-    /// The redirect that has led to the location. `None` for a declared location.
-    outputs: Option<&'a OutputRedirect>,
     /// The sinks that write exactly this dataset.
     writers: Vec<&'a UpstreamSink>,
 }
 
-impl<'a> DatasetRead<'a> {
-    /// The environment that has written the rows, for their [`OldestRuns`]. `None` for an input, and
-    /// if the reader has no `outputs` that could be promoted.
-    fn environment(&self) -> Option<&str> {
-        let is_promotable = self.search.options.connectors.outputs().is_some();
-        let declared = (is_promotable && self.search.is_written).then_some(OldestRuns::DECLARED);
-        self.outputs.map(|it| it.environment.as_str()).or(declared)
-    }
-
+impl DatasetRead<'_> {
     /// An environment's own copy of the dataset.
-    fn redirected(&self, outputs: &'a OutputRedirect) -> Option<Self> {
+    fn redirected(&self, outputs: &OutputRedirect) -> Option<Self> {
         let location = outputs.of(&self.location);
 
         (location != self.location).then(|| Self {
             search: self.search,
             location,
             source: outputs.of(&self.source),
-            outputs: Some(outputs),
             writers: self.writers.clone(),
         })
     }
@@ -942,7 +885,6 @@ impl<'a> DatasetRead<'a> {
             search: self.search,
             location: DataLocation::new(trim_path(&self.location.path), StorageFormat::Delta),
             source: self.source.clone(),
-            outputs: self.outputs,
             writers: self.writers.clone(),
         }))
     }
@@ -1073,15 +1015,9 @@ impl<'a> DatasetRead<'a> {
             .iter()
             .any(|state| !state.label_pending.is_empty());
         if has_rows || has_outdated_rows {
-            let mut found = match stored.state {
-                Some(state) => rows_of(state),
-                None => self.rows_without_state()?,
-            };
-            for rows in &mut found {
-                rows.may_differ =
-                    stored.integrity != RowIntegrity::Intact || self.source.shape.as_of.is_some();
-            }
-            return Ok(DatasetRows::Known(found));
+            return Ok(DatasetRows::Known(
+                stored.state.map(rows_of).unwrap_or_default(),
+            ));
         }
         let exists = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
         Ok(if exists {
@@ -1091,40 +1027,12 @@ impl<'a> DatasetRead<'a> {
         })
     }
 
-    /// The rows at a location without a state. A directory has none of its own if each file that the
-    /// source reads belongs to a dataset inside of it.
-    fn rows_without_state(&self) -> Result<Vec<StoredRows>, StorageError> {
-        let (path, options) = (&self.location.path, self.search.options);
-
-        if let Some(outputs) = self.outputs.filter(|_| !self.location.format.is_table()) {
-            let declared = self.search.datasets.iter();
-            let copies =
-                declared.map(|it| outputs.of(&self.search.location.with_template(Some(it))));
-            let nested = copies.filter(|it| !is_same_location(&it.path, path));
-            let datasets: Vec<_> = nested.map(|it| LocationPattern::new(&it.path)).collect();
-            let is_in_dataset = |file: &DataFile| {
-                let file = LocationPattern::new(&file.name);
-                datasets.iter().any(|dataset| dataset.contains(&file))
-            };
-
-            let connector = options.connectors.get(&self.source)?;
-            let files = connector.existing_files(&listing_spec(&self.source, &options.root))?;
-            if files.iter().all(is_in_dataset) {
-                return Ok(Vec::new());
-            }
-        }
-
-        let (layout, kind) = (DatasetLayout::default(), RowsKind::of_path(path));
-        Ok(vec![StoredRows::new(path, layout, UNKNOWN_WRITER, kind)])
-    }
-
     /// For each file or table of an interval that the source reads, the intervals that have its path.
-    /// Empty unless the dataset [needs a state](Self::needs_state), or its age matters.
+    /// Empty unless the dataset [needs a state](Self::needs_state).
     fn interval_outputs(&self) -> Result<Vec<Vec<Interval>>, StorageError> {
         let (source, options) = (&self.source, self.search.options);
         let template = &self.location.path;
-        let is_needed = self.needs_state() || self.outputs.is_some();
-        if !is_needed || !is_interval_template(template) || source.format.is_database() {
+        if !self.needs_state() || !is_interval_template(template) || source.format.is_database() {
             return Ok(Vec::new());
         }
         outputs_of_intervals(template, source, options)

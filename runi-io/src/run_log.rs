@@ -525,6 +525,7 @@ mod tests {
             lineage: Vec::new(),
             inputs: Vec::new(),
             input_versions: BTreeMap::new(),
+            promotion_key: None,
             checkpoints: BTreeMap::new(),
             stream: None,
             batch: None,

@@ -108,6 +108,17 @@ impl BatchRecord {
     }
 }
 
+/// What the outputs of a run depend on, apart from its code. They can only be promoted to an
+/// environment in which all of it is the same.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromotionKey {
+    /// A fingerprint of each source that has a version, by its name.
+    pub sources: BTreeMap<String, String>,
+    /// A fingerprint of the mask and encryption keys, of `@quality` and `@assert`, and of whether the
+    /// quarantine has raw values.
+    pub settings: String,
+}
+
 /// The result of running one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
@@ -160,6 +171,9 @@ pub struct RunRecord {
     /// only serves to explain why the outputs have become stale.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub input_versions: BTreeMap<String, String>,
+    /// `None` if the outputs cannot be promoted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub promotion_key: Option<PromotionKey>,
     /// The checkpoint of each source with `since=COLUMN`, keyed by `source.column`: the greatest
     /// value that any run has read, apart from times in the future. Empty if there is none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
@@ -194,7 +208,8 @@ pub struct RunRecord {
     /// copy.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub artifact: Option<String>,
-    /// For a promotion, the run in another environment that computed the outputs.
+    /// For a promotion, the run in another environment whose outputs it has published. That can be a
+    /// promotion too.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promoted: Option<String>,
     /// The quarantined records that the run has read instead of a source, in this order. Empty

@@ -8,19 +8,20 @@ use crate::render::text::{number, table};
 use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
-use runi_engine::run::Promotion;
+use runi_engine::run::{Promotion, StaleInputs};
 use runi_engine::runner::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 use runi_io::connector::OutputRedirect;
 use runi_io::run_log::RunLog;
 use runi_lang::workspace::{MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::record::{FileRecord, RunRecord};
+use runi_model::text::quoted;
 use serde_json::json;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The source environment must set `outputs` in Runi.toml. Upstream outputs built in that \
-environment are promoted too.
+environment are promoted too. A run is only promoted if the target would read the same rows.
 
 Examples:
   runi promote --env alice
@@ -34,6 +35,12 @@ pub(crate) struct PromoteArgs {
     /// Target environment (default: the source environment's `base`)
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
+    /// Publish even if another tool may have changed a source since the run
+    ///
+    /// This accepts database tables, and sources that no scenario writes. Rows that were deleted from
+    /// such a source since the run are published too.
+    #[arg(long)]
+    pub allow_stale_inputs: bool,
     /// Apply the changes (default: dry run)
     #[arg(long)]
     pub yes: bool,
@@ -97,14 +104,17 @@ pub(super) fn exec(
     )?;
 
     let records = RunLog::at(&root).records()?;
-    let all = workspace::compilable(&target)?;
     let request = PromotionRequest {
         pipelines: &selected.pipelines,
-        workspace: &all,
         records: &records,
         source: &source,
         source_keys: environment_keys(global, &from, &selected.pipelines),
         target_keys: environment_keys(global, &workspace, &selected.pipelines),
+        stale_inputs: if args.allow_stale_inputs {
+            StaleInputs::Allow
+        } else {
+            StaleInputs::Reject
+        },
     };
     let plan = PromotionPlan::new(&request, &options)?;
     let promotions = plan.promotions();
@@ -150,7 +160,13 @@ impl From<PromotionError> for CommandError {
             PromotionError::Conflicts(_) => {
                 problems.hint("to publish only some scenarios, name them or use `--exclude`")
             }
-            PromotionError::LostStates(_) => problems,
+            PromotionError::PartlyPublished { published, error } => {
+                Self::from(*error).hint(format!(
+                    "the outputs of {} were published before this error; promote again to publish \
+                     the others",
+                    quoted(&published)
+                ))
+            }
             PromotionError::Engine(error) => error.into(),
         }
     }
@@ -184,25 +200,21 @@ fn list(promotions: &[Promotion<'_>], target: Option<&OutputRedirect>) -> String
     });
 
     let row = |(promotion, output): (&Promotion<'_>, &FileRecord)| {
-        let to = promotion
-            .pipeline
-            .sinks
-            .iter()
-            .find(|sink| sink.name == output.name)
-            .map(|sink| match target {
-                Some(outputs) => outputs.of(&sink.location).path,
-                None => sink.location.path.clone(),
-            });
-        vec![
+        // The run also lists its default quarantine, which is not promoted.
+        let mut sinks = promotion.pipeline.sinks.iter();
+        let sink = sinks.find(|sink| sink.name == output.name)?;
+        let to = target.map_or_else(|| sink.location.clone(), |it| it.of(&sink.location));
+
+        Some(vec![
             promotion.pipeline.slug.clone(),
             output.path.clone(),
-            to.unwrap_or_default(),
+            to.path,
             number(output.rows),
-            promotion.run.started_at.clone(),
-        ]
+            promotion.computed_by.started_at.clone(),
+        ])
     };
 
-    let rows: Vec<_> = outputs.map(row).collect();
+    let rows: Vec<_> = outputs.filter_map(row).collect();
     table(
         &["scenario", "from", "to", "rows", "computed"],
         &[false, false, false, true, false],

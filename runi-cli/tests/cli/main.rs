@@ -14,7 +14,6 @@ mod artifact_policies;
 mod artifacts;
 mod bad_input;
 mod cdc_streams;
-mod clocks;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod comment;
@@ -74,6 +73,7 @@ mod partitions;
 #[cfg(feature = "wasm")]
 mod plugins;
 mod privacy;
+mod promotion;
 mod properties;
 mod publish;
 mod pushdown;

@@ -114,7 +114,7 @@ impl ErasureReport {
     }
 }
 
-/// When the last erasure in the log ended, in RFC 3339. For a killed one, when it began to delete.
+/// When the last erasure in the log ended. For a killed one, when it began to delete.
 /// Its environment does not matter, because environments share inputs and declared locations.
 ///
 /// # Errors

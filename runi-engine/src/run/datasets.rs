@@ -15,9 +15,8 @@ use crate::status::is_missing;
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
     DatasetLayout, DatasetOwner, DatasetSpec, DatasetState, DeletePolicy, Fingerprint,
-    GeneratedKeys, LoadId, LoadRecord, OldestRuns, Reconciled, Resolution, RowAge, RowIntegrity,
-    StateConflict, StateNotice, StepDatasets, StoredCheckpoint, StoredColumn, StoredDataset,
-    ValidationRecord,
+    GeneratedKeys, LoadId, LoadRecord, Reconciled, Resolution, RowIntegrity, StateConflict,
+    StateNotice, StepDatasets, StoredCheckpoint, StoredColumn, StoredDataset, ValidationRecord,
 };
 use runi_io::redaction::SourcePrivacy;
 use runi_io::secret::SecretOrigin;
@@ -131,16 +130,6 @@ pub(crate) fn dataset_spec_with_code(
         .and_then(|binding| binding.contract.keys.first());
     let mut other_sinks = pipeline.sinks.iter().filter(|it| it.name != sink.name);
 
-    // Only outputs that can be promoted need an age.
-    let mut oldest_runs = OldestRuns::default();
-    if let Some(outputs) = options.connectors.outputs() {
-        oldest_runs.add(&outputs.environment, &RowAge::of_run(chrono::Utc::now()));
-        // Replayed records can come from a file, which has no age.
-        if !options.replayed.is_empty() {
-            oldest_runs.add_unknown(&outputs.environment);
-        }
-    }
-
     DatasetSpec {
         owner: DatasetOwner {
             name: sink.name.clone(),
@@ -158,7 +147,6 @@ pub(crate) fn dataset_spec_with_code(
         code: code.with_variables,
         definition: code.definition,
         upstream_code: BTreeSet::new(),
-        oldest_runs,
         steps: step_datasets(pipeline, &StoredSources::default()),
         step_of: (pipeline.stores_step() && sink.route != RowRoute::Invalid)
             .then(|| pipeline.written_slug().to_owned()),
@@ -508,12 +496,7 @@ impl Datasets {
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let mut datasets = self.clone();
-        let current = check_sources(pipeline, options)?;
-        for dataset in datasets.by_sink.values_mut() {
-            dataset.spec.oldest_runs.merge(&current.oldest_runs);
-        }
-
-        for (source, columns) in current.labeled_columns {
+        for (source, columns) in check_sources(pipeline, options)?.labeled_columns {
             let known = datasets.sources.labeled_columns.entry(source).or_default();
             known.extend(columns);
         }
@@ -825,8 +808,6 @@ impl SinkDataset {
             layout: layout_with_keys(sink, keys),
             ..dataset_spec_with_code(pipeline, sink, code, options)
         };
-        spec.oldest_runs.merge(&sources.oldest_runs);
-
         // Whenever its code or its tables have changed, a CDC stream overwrites them with a snapshot.
         let is_cdc = pipeline.cdc_source().is_some();
         if is_cdc && !is_quarantine && !matches!(spec.mode, WriteMode::History { .. }) {

@@ -267,7 +267,7 @@ pub(super) fn scope(
 }
 
 /// Whether a threshold, an assertion or a reference needs all rows of the source with `contract`.
-fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: Option<&Contract>) -> bool {
+pub(super) fn checks_all_rows<'p>(pipeline: &'p Pipeline, contract: Option<&Contract>) -> bool {
     let contracts = |node: &'p PipelineNode| {
         let of_source = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref()

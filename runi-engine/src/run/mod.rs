@@ -82,7 +82,8 @@ pub use profile::{
     StageProfile,
 };
 pub use progress::InputProgress;
-pub use promote::Promotion;
+pub(crate) use promote::PromotedOutputs;
+pub use promote::{Promotion, StaleInputs};
 pub use remask::{MaskedDataset, MaskingMode, mask_stored_rows};
 pub(crate) use scan::ZonePruner;
 pub use since::Redelivery;
@@ -614,8 +615,20 @@ fn attempt(
         failed: AtomicBool::new(false),
     });
 
-    let (compiled, settings, distributed) = prepare(pipeline, options, &context, pool, record)?;
     let observed = start.input_versions;
+    let promotable = observed
+        .as_ref()
+        .filter(|_| promote::is_promotable(pipeline, options))
+        .map(|inputs| {
+            (
+                inputs,
+                promote::SourceVersions::of(pipeline, inputs, options),
+            )
+        });
+
+    let (compiled, settings, distributed) = prepare(pipeline, options, &context, pool, record)?;
+    record.promotion_key =
+        promotable.map(|(inputs, sources)| sources.confirm(pipeline, inputs, options));
     if let Some(versions) = observed.and_then(|it| it.confirm(pipeline, options)) {
         context.input_versions.get_or_init(|| versions);
     }
@@ -921,6 +934,7 @@ fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> Run
         lineage: pipeline.lineage.clone(),
         inputs: Vec::new(),
         input_versions: BTreeMap::new(),
+        promotion_key: None,
         checkpoints: BTreeMap::new(),
         stream: None,
         batch: None,

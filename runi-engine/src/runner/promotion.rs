@@ -1,31 +1,28 @@
 //! Decides which runs of one environment are promoted to another, and commits their outputs.
 
-use crate::erase::last_logged_erasure;
 use crate::error::EngineError;
-use crate::run::{Promotion, RunOptions};
-use runi_io::StorageError;
-use runi_io::connector::{OutputRedirect, StateTarget, StoredState};
-use runi_io::dataset::KnownErasures;
+use crate::run::{PromotedOutputs, Promotion, RunOptions, StaleInputs};
+use crate::status::{is_missing, is_unreadable};
+use runi_io::connector::OutputRedirect;
 use runi_io::secret::SecretOrigins;
-use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, Pipeline, SinkNode};
+use runi_model::location_pattern::LocationPattern;
 use runi_model::record::{RunRecord, RunStatus};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// What to promote, and from where.
 #[derive(Debug)]
 pub struct PromotionRequest<'a> {
     /// Compiled for the target environment, in dependency order.
     pub pipelines: &'a [Pipeline],
-    /// All scenarios of the workspace, whose datasets may have recorded an erasure.
-    pub workspace: &'a [Pipeline],
     /// The run log, oldest first.
     pub records: &'a [RunRecord],
     /// Where the source environment writes its outputs.
     pub source: &'a OutputRedirect,
     pub source_keys: EnvironmentKeys,
     pub target_keys: EnvironmentKeys,
+    pub stale_inputs: StaleInputs,
 }
 
 /// The keys with which an environment masks and encrypts outputs.
@@ -54,9 +51,12 @@ pub enum PromotionError {
     /// One explanation for each run that is out of date or must be repeated in the target.
     #[error("{}", .0.join("; "))]
     Conflicts(Vec<String>),
-    /// One explanation for each dataset of the target whose erasures are unknown.
-    #[error("{}", .0.join("; "))]
-    LostStates(Vec<String>),
+    /// A commit has failed after those of the `published` scenarios.
+    #[error("{error}")]
+    PartlyPublished {
+        published: Vec<String>,
+        error: Box<EngineError>,
+    },
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
@@ -65,8 +65,7 @@ pub enum PromotionError {
 #[derive(Debug)]
 pub struct PromotionPlan<'a> {
     promotions: Vec<Promotion<'a>>,
-    /// See [`PromotionRequest::workspace`].
-    workspace: &'a [Pipeline],
+    stale_inputs: StaleInputs,
 }
 
 impl<'a> PromotionPlan<'a> {
@@ -80,105 +79,32 @@ impl<'a> PromotionPlan<'a> {
     ) -> Result<Self, PromotionError> {
         request.check_keys()?;
 
-        let (promotions, mut conflicts) = request.candidates();
         let plan = Self {
-            promotions,
-            workspace: request.workspace,
+            promotions: select(request.candidates(options), options)?,
+            stale_inputs: request.stale_inputs,
         };
 
-        // This comes first, because it knows in which environment a damaged state is repaired.
-        let erasures = plan.find_erasures(options)?;
-
+        let mut conflicts = Vec::new();
         for promotion in &plan.promotions {
-            conflicts.extend(promotion.conflict(options)?);
+            let is_strict = plan.stale_inputs == StaleInputs::Reject;
+            let unverifiable = || promotion.unverifiable_output().filter(|_| is_strict);
+            conflicts.extend(promotion.conflict(options)?.or_else(unverifiable));
         }
         reject_conflicts(conflicts)?;
 
-        plan.check_erasures(&erasures, options)?;
+        plan.check_sources(options)?;
         Ok(plan)
     }
 
-    /// Rejects outputs that may have rows from before an erasure.
-    fn check_erasures(
-        &self,
-        erasures: &KnownErasures,
-        options: &RunOptions,
-    ) -> Result<(), PromotionError> {
+    /// Rejects the runs that have read other rows than a run in the target would.
+    fn check_sources(&self, options: &RunOptions) -> Result<(), PromotionError> {
+        let promoted = PromotedOutputs::of(&self.promotions);
+
         let mut conflicts = Vec::new();
         for promotion in &self.promotions {
-            conflicts.extend(promotion.erasure_conflict(erasures, options)?);
+            conflicts.extend(promotion.source_conflict(&promoted, self.stale_inputs, options)?);
         }
         reject_conflicts(conflicts)
-    }
-
-    /// The log has the erasures of this machine. The datasets of the target and of its bases have
-    /// those of clusters and of other users.
-    ///
-    /// A promotion must not depend on systems that it does not use. So the other databases are left
-    /// out, and so are the other datasets that cannot be reached.
-    fn find_erasures(&self, options: &RunOptions) -> Result<KnownErasures, PromotionError> {
-        let mut erasures = KnownErasures::default();
-        if self.promotions.is_empty() {
-            return Ok(erasures);
-        }
-        erasures.logged = last_logged_erasure(&options.root)?;
-
-        let used = self.used_datasets();
-        let mut lost = Vec::new();
-        for writer in self.workspace {
-            for sink in &writer.sinks {
-                let declared = sink.dataset_location();
-                let is_used = used.contains(&declared.path);
-                if !is_used && declared.format.is_database() {
-                    continue;
-                }
-
-                for copy in options.connectors.read_locations(&declared).iter() {
-                    match find_state(sink, copy, options) {
-                        Ok(StoredState::Found(state)) => {
-                            let known = erasures.datasets.entry(state.id).or_default();
-                            *known = state.erased_at.max(*known);
-                        }
-                        Ok(StoredState::Lost) => {
-                            lost.push(lost_state_conflict(writer, &declared, copy, options));
-                        }
-                        Ok(StoredState::Absent) | Err(StorageError::NoInput { .. }) => {}
-                        Err(error) if is_used => return Err(EngineError::from(error).into()),
-                        Err(error) => tracing::warn!("cannot look for erasures: {error}"),
-                    }
-                }
-            }
-        }
-
-        if !lost.is_empty() {
-            lost.dedup();
-            return Err(PromotionError::LostStates(lost));
-        }
-        Ok(erasures)
-    }
-
-    /// The declared paths of the promoted outputs, and of all datasets upstream of them.
-    fn used_datasets(&self) -> BTreeSet<String> {
-        let outputs = |pipeline: &Pipeline| -> Vec<String> {
-            let sinks = pipeline.sinks.iter();
-            sinks.map(|sink| sink.dataset_location().path).collect()
-        };
-        let mut writers = BTreeMap::<String, Vec<&Pipeline>>::new();
-        for pipeline in self.workspace {
-            for path in outputs(pipeline) {
-                writers.entry(path).or_default().push(pipeline);
-            }
-        }
-
-        let mut pending: Vec<&Pipeline> = self.promotions.iter().map(|it| &it.pipeline).collect();
-        let mut used: BTreeSet<String> = pending.iter().copied().flat_map(outputs).collect();
-        while let Some(pipeline) = pending.pop() {
-            for (_, upstream) in &pipeline.upstream_sinks {
-                used.insert(upstream.path.clone());
-                pending.extend(writers.remove(&upstream.path).into_iter().flatten());
-            }
-        }
-        used
     }
 
     /// The promotions, in the order of the pipelines.
@@ -190,7 +116,7 @@ impl<'a> PromotionPlan<'a> {
     /// Commits the outputs with the state of their datasets, and returns the new run records.
     ///
     /// # Errors
-    /// If an output cannot be staged or an erasure has outdated it, in which case nothing is
+    /// If an output cannot be staged or one of its sources has changed, in which case nothing is
     /// committed. If a commit fails, the scenarios before it stay committed.
     pub fn execute(&self, options: &RunOptions) -> Result<Vec<RunRecord>, PromotionError> {
         let staged = self
@@ -200,61 +126,67 @@ impl<'a> PromotionPlan<'a> {
             .collect::<Result<Vec<_>, _>>()?;
 
         // Staging takes time. From now on, its locks keep erasures away from the outputs.
-        self.check_erasures(&self.find_erasures(options)?, options)?;
+        self.check_sources(options)?;
 
-        self.promotions
-            .iter()
-            .zip(staged)
-            .map(|(promotion, staged)| Ok(promotion.commit(staged, options)?))
-            .collect()
-    }
-}
-
-/// The state of the copy of a sink's dataset at `location`. A deleted one is lost, if the rows show it.
-fn find_state(
-    sink: &SinkNode,
-    location: &DataLocation,
-    options: &RunOptions,
-) -> Result<StoredState, StorageError> {
-    let Some(store) = options.connectors.get(location)?.state() else {
-        return Ok(StoredState::Absent);
-    };
-
-    let target = StateTarget {
-        root: &options.root,
-        location,
-    };
-    // Runi tags database tables and names partition files, but `read_state` looks at neither.
-    let format = &location.format;
-    let is_marked = format.is_database() || (!format.is_table() && !sink.partition.is_empty());
-
-    match store.read_state(&target)? {
-        StoredState::Absent if is_marked && store.load(&target)?.has_lost_state() => {
-            Ok(StoredState::Lost)
+        let mut records: Vec<RunRecord> = Vec::new();
+        for (promotion, staged) in self.promotions.iter().zip(staged) {
+            match promotion.commit(staged, options) {
+                Ok(record) => records.push(record),
+                Err(error) if records.is_empty() => return Err(error.into()),
+                Err(error) => {
+                    let mut published: Vec<_> = records.into_iter().map(|it| it.slug).collect();
+                    published.dedup();
+                    let error = Box::new(error);
+                    return Err(PromotionError::PartlyPublished { published, error });
+                }
+            }
         }
-        state => Ok(state),
+        Ok(records)
     }
 }
 
-/// Explains why the lost state of a `copy` of the `declared` dataset prevents a promotion.
-fn lost_state_conflict(
-    writer: &Pipeline,
-    declared: &DataLocation,
-    copy: &DataLocation,
-    options: &RunOptions,
-) -> String {
-    let (slug, target) = (&writer.slug, &writer.environment);
-    let repair = if *copy == options.connectors.written(declared) {
-        format!("with `runi run {slug} --env {target} --adopt`")
-    } else {
-        format!("by running `{slug}` with `--adopt` in the environment that writes it")
-    };
+/// A run of the source environment that the target has not superseded.
+struct Candidate<'a> {
+    promotion: Promotion<'a>,
+    /// `false` if the target has processed the same batch, and no promoted run needs its outputs.
+    is_needed: bool,
+}
 
-    format!(
-        "the state of `{}` is damaged or missing, so its erasures are unknown; repair it \
-         {repair}, and then recompute the outputs to promote",
-        copy.path
-    )
+/// The promotions that the target needs. The same batch can give other bytes or rows, as with
+/// encryption or `now()`, so these include upstream runs whose outputs differ from the target's.
+fn select<'a>(
+    mut candidates: Vec<Candidate<'a>>,
+    options: &RunOptions,
+) -> Result<Vec<Promotion<'a>>, EngineError> {
+    while candidates.iter().any(|candidate| !candidate.is_needed) {
+        let needed = || candidates.iter().filter(|it| it.is_needed);
+        let promoted = PromotedOutputs::of(needed().map(|it| &it.promotion));
+        let mut unpublished = Vec::new();
+        for reader in needed() {
+            unpublished.extend(reader.promotion.unpublished_sources(&promoted, options)?);
+        }
+
+        let mut has_grown = false;
+        for candidate in candidates.iter_mut().filter(|it| !it.is_needed) {
+            let promotion = &candidate.promotion;
+            let is_read = promotion.pipeline.sinks.iter().any(|sink| {
+                let output = LocationPattern::new(&sink.location.path);
+                unpublished.iter().any(|source| source.overlaps(&output))
+            });
+
+            // Loading the same batch again would bring back the rows that an erasure has removed.
+            candidate.is_needed = is_read
+                && promotion.run.promotion_key.is_some()
+                && !promotion.is_edited_in_target(options)?;
+            has_grown |= candidate.is_needed;
+        }
+        if !has_grown {
+            break;
+        }
+    }
+
+    let needed = candidates.into_iter().filter(|it| it.is_needed);
+    Ok(needed.map(|it| it.promotion).collect())
 }
 
 fn reject_conflicts(mut conflicts: Vec<String>) -> Result<(), PromotionError> {
@@ -283,58 +215,52 @@ impl<'a> PromotionRequest<'a> {
         }
     }
 
-    /// The runs that the target lacks, and an explanation for each one that was computed from an
-    /// upstream output of which the target has a newer version.
-    fn candidates(&self) -> (Vec<Promotion<'a>>, Vec<String>) {
-        let source_environment = &self.source.environment;
-        let pipelines = self.expand_intervals();
-        let graph = ScenarioGraph::new(
-            pipelines
-                .iter()
-                .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
-        );
-
-        let mut promotions = Vec::new();
-        let mut conflicts = Vec::new();
-        let mut newer_in_target = BTreeSet::new();
-        for (index, pipeline) in pipelines.iter().enumerate() {
-            let Some(run) = last_successful_run(self.records, pipeline, source_environment) else {
+    /// The last runs of the source environment, in the order of the pipelines.
+    fn candidates(&self, options: &RunOptions) -> Vec<Candidate<'a>> {
+        let mut candidates = Vec::new();
+        for pipeline in self.expand_intervals() {
+            let last_run_in =
+                |environment: &str, written: &dyn Fn(&DataLocation) -> DataLocation| {
+                    let run = last_successful_run(self.records, &pipeline, environment);
+                    run.filter(|run| !has_deleted_outputs(run, &pipeline, written, options))
+                };
+            let Some(run) = last_run_in(&self.source.environment, &|it| self.source.of(it)) else {
                 continue;
             };
-            let current = last_successful_run(self.records, pipeline, &pipeline.environment);
+            let current = last_run_in(&pipeline.environment, &|it| options.connectors.written(it));
 
-            if let Some(current) = current
-                && is_up_to_date(current, run)
-            {
-                if current.batch != run.batch {
-                    newer_in_target.insert(index);
-                }
+            let has_same_batch =
+                current.is_some_and(|it| it.batch.is_some() && it.batch == run.batch);
+            if !has_same_batch && current.is_some_and(|current| supersedes(current, run)) {
                 continue;
             }
 
-            let stale_upstream = graph
-                .upstream(index)
-                .iter()
-                .find(|upstream| newer_in_target.contains(*upstream))
-                .and_then(|upstream| pipelines.get(*upstream));
-            if let Some(upstream) = stale_upstream {
-                let slug = &pipeline.slug;
-                conflicts.push(format!(
-                    "`{slug}` has read `{}` in `{source_environment}`, but `{}` has newer rows of \
-                     it; run both again: `runi run +{slug} --env {source_environment}`",
-                    upstream.slug, pipeline.environment
-                ));
-            }
-
-            promotions.push(Promotion {
-                pipeline: pipeline.clone(),
+            let promotion = Promotion {
+                pipeline,
                 run,
+                computed_by: self.computing_run(run),
                 current,
                 redirect: self.source,
+            };
+            candidates.push(Candidate {
+                promotion,
+                is_needed: !has_same_batch,
             });
         }
+        candidates
+    }
 
-        (promotions, conflicts)
+    /// Follows promotions back to the run that computed the rows, as far as the log reaches.
+    fn computing_run(&self, run: &'a RunRecord) -> &'a RunRecord {
+        if run.promoted.is_none() {
+            return run;
+        }
+
+        // A promotion is logged after the run that it promotes.
+        self.records.iter().rev().fold(run, |later, record| {
+            let is_promoted = later.promoted.as_ref() == Some(&record.run_id);
+            if is_promoted { record } else { later }
+        })
     }
 
     /// Replaces each pipeline that runs per interval with one pipeline for every interval that has
@@ -380,13 +306,28 @@ fn last_successful_run<'a>(
     })
 }
 
-/// Whether the target's `current` run has the same batch as `candidate`, or newer rows from the
-/// same version of the scenario. Newer rows must not be replaced by older ones.
-fn is_up_to_date(current: &RunRecord, candidate: &RunRecord) -> bool {
-    let (Some(current_batch), Some(candidate_batch)) = (&current.batch, &candidate.batch) else {
-        return false;
+/// Whether `run` wrote rows, and all outputs with rows are gone. `written` redirects a declared location.
+fn has_deleted_outputs(
+    run: &RunRecord,
+    pipeline: &Pipeline,
+    written: &dyn Fn(&DataLocation) -> DataLocation,
+    options: &RunOptions,
+) -> bool {
+    let has_rows = |sink: &&SinkNode| {
+        let mut outputs = run.outputs.iter();
+        outputs.any(|output| output.name == sink.name && output.rows > 0)
     };
-    let is_newer = current_batch.scenario == candidate_batch.scenario
-        && current.started_at > candidate.started_at;
-    current_batch == candidate_batch || is_newer
+    let sinks = pipeline.sinks.iter().filter(has_rows);
+    let mut locations = sinks.map(|sink| written(&sink.location)).peekable();
+
+    locations.peek().is_some()
+        && locations.all(|it| is_missing(&it, options) && !is_unreadable(&it, options))
+}
+
+/// Whether the target's `current` run has newer rows than `candidate`, from the same version of the
+/// scenario. Newer rows must not be replaced by older ones.
+fn supersedes(current: &RunRecord, candidate: &RunRecord) -> bool {
+    let batches = current.batch.as_ref().zip(candidate.batch.as_ref());
+    batches.is_some_and(|(current, candidate)| current.scenario == candidate.scenario)
+        && current.started_at > candidate.started_at
 }

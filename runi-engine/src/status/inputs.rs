@@ -110,6 +110,15 @@ pub(crate) struct InputVersions {
     datasets: Arc<Vec<ObservedDataset>>,
 }
 
+/// The known versions of one source.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ObservedSource {
+    /// Of everything at its location. `None` if each interval has its own.
+    pub(crate) whole: Option<Fingerprint>,
+    /// Of the commits and files that make the interval stale.
+    pub(crate) interval: Option<Fingerprint>,
+}
+
 /// An input dataset, with the state that it had when it was observed.
 #[derive(Debug, Clone)]
 struct ObservedDataset {
@@ -245,6 +254,30 @@ impl InputVersions {
             .collect()
     }
 
+    /// The versions of the source `name`. `None` if an error hides one of them.
+    pub(crate) fn of_source(&self, name: &str) -> Option<ObservedSource> {
+        let name = source_input(name);
+        let is_unreadable = |input: &Input| input.observed.version == Version::Unreadable;
+        if self.all().any(|it| it.name == name && is_unreadable(it)) {
+            return None;
+        }
+
+        let version_in = |inputs: &[Input]| {
+            let input = inputs.iter().find(|input| input.name == name)?;
+            input.observed.version.known()
+        };
+        Some(ObservedSource {
+            whole: version_in(&self.shared),
+            interval: version_in(&self.own),
+        })
+    }
+
+    /// Whether an input dataset has had a commit since the observation.
+    pub(crate) fn has_later_commits(&self, options: &RunOptions) -> bool {
+        let mut datasets = self.datasets.iter();
+        datasets.any(|dataset| dataset.later_commits(options) != LaterCommits::None)
+    }
+
     /// The names of the inputs that had other versions in an earlier [`Self::by_name`].
     pub(super) fn changed_since(&self, earlier: Option<&BTreeMap<String, String>>) -> Vec<String> {
         let has_changed = |(name, version): &(String, String)| {
@@ -322,6 +355,11 @@ impl InputVersions {
     fn all(&self) -> impl Iterator<Item = &Input> {
         self.own.iter().chain(&self.shared)
     }
+}
+
+/// The [`Input::name`] of a source.
+fn source_input(source: &str) -> String {
+    format!("source {source}")
 }
 
 /// Always `Some`, because `None` marks a state that lacks the hash.
@@ -429,7 +467,7 @@ impl<'a> ScenarioInputs<'a> {
         source: &SourceNode,
         location: &DataLocation,
     ) {
-        let (name, options) = (format!("source {}", node.name), self.options);
+        let (name, options) = (source_input(&node.name), self.options);
         let has_interval = self.common.has_interval;
         let mut datasets: Vec<(DataLocation, StoredDataset)> = pipeline
             .upstream_paths
@@ -876,6 +914,11 @@ fn file_versions(location: &DataLocation, options: &RunOptions) -> impl Fn(Inter
         let version = observed.and_then(|observed| observed.version.known());
         version.unwrap_or_default().to_bits()
     }
+}
+
+/// A hash of the keys for masks and encrypted files. It does not reveal them.
+pub(crate) fn key_version(pipeline: &Pipeline, options: &RunOptions) -> Fingerprint {
+    combine(&keys(pipeline, options))
 }
 
 /// The keys for masks and encrypted files.

@@ -18,8 +18,10 @@ mod volatility;
 
 pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
-pub(crate) use inputs::{InputChange, InputVersions, loaded_partitions};
-pub(crate) use versions::{find_dataset_in, is_missing, is_unreadable};
+pub(crate) use inputs::{InputChange, InputVersions, key_version, loaded_partitions};
+pub(crate) use versions::{
+    find_dataset_in, ignore_denial, is_missing, is_unreadable, locate_dataset,
+};
 pub(crate) use volatility::{contract_sql, has_volatile_rows, row_sql};
 
 use crate::error::EngineError;

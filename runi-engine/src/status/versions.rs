@@ -156,6 +156,15 @@ pub(crate) fn find_dataset_in(
     connectors: &Connectors,
     root: &Path,
 ) -> Result<Option<StoredDataset>, StorageError> {
+    Ok(locate_dataset(location, connectors, root)?.map(|(_, dataset)| dataset))
+}
+
+/// As [`find_dataset_in`], with the location of the copy that the environment reads.
+pub(crate) fn locate_dataset(
+    location: &DataLocation,
+    connectors: &Connectors,
+    root: &Path,
+) -> Result<Option<(DataLocation, StoredDataset)>, StorageError> {
     let fixed = location.path.replace("${start}", "").replace("${end}", "");
     let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);
     if is_glob(&fixed) || is_on_web && !location.format.is_database() {
@@ -172,25 +181,25 @@ pub(crate) fn find_dataset_in(
     };
 
     let locations = connectors.read_locations(location);
-    for location in &locations.preferred {
-        let Some(stored) = load(location)? else {
+    for location in locations.preferred {
+        let Some(stored) = load(&location)? else {
             continue;
         };
         let is_loaded = stored.state.is_some() && stored.integrity != RowIntegrity::Emptied;
         if is_loaded || stored.has_rows {
-            return Ok(Some(stored));
+            return Ok(Some((location, stored)));
         }
     }
-    load(&locations.last)
+    Ok(load(&locations.last)?.map(|stored| (locations.last, stored)))
 }
 
 /// Like a run, takes a source for no dataset if its reader is denied a state that it does not need.
 /// `is_written` is whether a scenario of the workspace writes the location.
-pub(super) fn ignore_denial(
-    lookup: DatasetLookup,
+pub(crate) fn ignore_denial<T>(
+    lookup: Result<Option<T>, StorageError>,
     location: &DataLocation,
     is_written: bool,
-) -> DatasetLookup {
+) -> Result<Option<T>, StorageError> {
     match lookup {
         Err(error) if is_denial(&error) && !needs_state_access(location, is_written) => Ok(None),
         lookup => lookup,

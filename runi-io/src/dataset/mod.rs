@@ -24,7 +24,6 @@ mod evidence;
 mod guard;
 mod layout;
 mod load_id;
-mod oldest_runs;
 mod packed;
 mod plan;
 mod provenance;
@@ -46,7 +45,6 @@ pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{DatasetLayout, GeneratedKeys, LabelPendingIntervals, StoredColumn};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
-pub use oldest_runs::{KnownErasures, OldestRuns, RowAge};
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
 pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
 pub use provenance::{
@@ -98,9 +96,8 @@ pub struct DatasetState {
     masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     erasure: Option<Erasure>,
-    /// When an erasure last removed rows. It increases with each one, survives overwrites and
-    /// restores, and informs machines that do not have the erasure log. Replacing a damaged state counts
-    /// as an erasure, because that state may have recorded one.
+    /// When an erasure last removed rows. It increases with each one and survives overwrites and
+    /// restores, so that a reader can tell whether rows were erased since it has read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erased_at: Option<DateTime<Utc>>,
     #[serde(default, skip_serializing_if = "LabelPendingIntervals::is_empty")]
@@ -137,12 +134,6 @@ pub struct DatasetState {
     pub times: TimeIndex,
     #[serde(default)]
     write_order: WriteOrder,
-    /// See [`DatasetState::oldest_runs`].
-    #[serde(default, skip_serializing_if = "OldestRuns::is_empty")]
-    oldest_runs: OldestRuns,
-    /// The same for the files or tables of the intervals that a full refresh has not reloaded yet.
-    #[serde(default, skip_serializing_if = "OldestRuns::is_empty")]
-    oldest_pending_runs: OldestRuns,
     /// Whether there may be rows that no recorded load accounts for.
     pub has_untracked_rows: bool,
     /// Whether another tool has changed loaded rows since the dataset last started over. The
@@ -240,14 +231,6 @@ impl DatasetState {
                 Err(io::Error::new(io::ErrorKind::Unsupported, newer))
             }
         }
-    }
-
-    /// The oldest runs that the stored rows derive from, including those of upstream datasets.
-    #[must_use]
-    pub fn oldest_runs(&self) -> OldestRuns {
-        let mut runs = self.oldest_runs.clone();
-        runs.merge(&self.oldest_pending_runs);
-        runs
     }
 
     /// Identifies the set of batches in the dataset, for readers that load all of it as one batch.

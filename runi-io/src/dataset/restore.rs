@@ -43,8 +43,16 @@ impl DatasetState {
         self.advance_erasure_time();
         self.forget_value_ranges();
 
-        let data_version = Fingerprint::of([self.data_version.to_string(), "erased".to_owned()]);
+        // Two copies of the same snapshot may lose different rows.
+        let erased_at = self.erased_at.unwrap_or_default();
+        let data_version = Fingerprint::of([self.data_version.to_string(), erased_at.to_string()]);
         self.set_version(data_version, self.origin());
+    }
+
+    /// Whether the rows of the recorded loads have lost some to an erasure.
+    #[must_use]
+    pub fn has_erasure(&self) -> bool {
+        self.erasure.is_some()
     }
 
     /// Increases [`Self::erased_at`], even if the clock of the last erasure was ahead of this one.

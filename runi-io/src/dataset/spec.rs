@@ -1,8 +1,7 @@
 //! What a run intends to store in a dataset.
 
 use super::{
-    DatasetLayout, DeletePolicy, Fingerprint, GeneratedKeys, LoadId, OldestRuns, StepDatasets,
-    StoredColumn,
+    DatasetLayout, DeletePolicy, Fingerprint, GeneratedKeys, LoadId, StepDatasets, StoredColumn,
 };
 use runi_model::contract::MaskedLabels;
 use runi_model::interval::Interval;
@@ -62,9 +61,6 @@ pub struct DatasetSpec {
     /// The [`WriterState::code_version`](super::WriterState::code_version) of each writer of the datasets that
     /// the scenario reads. Empty if there are none, or they are unknown.
     pub upstream_code: BTreeSet<Fingerprint>,
-    /// This run, and the [oldest runs](super::DatasetState::oldest_runs) of the datasets that it reads.
-    #[serde(default, skip_serializing_if = "OldestRuns::is_empty")]
-    pub oldest_runs: OldestRuns,
     /// The materialized steps that the scenario reads incrementally. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepDatasets>,
@@ -155,7 +151,6 @@ impl DatasetSpec {
             code: Fingerprint::default(),
             definition: Fingerprint::default(),
             upstream_code: BTreeSet::new(),
-            oldest_runs: OldestRuns::default(),
             steps: None,
             step_of: None,
             layout: DatasetLayout::default(),

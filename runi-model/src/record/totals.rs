@@ -71,6 +71,7 @@ impl RunRecord {
             distribution: None,
             drift: Vec::new(),
             input_versions: BTreeMap::new(),
+            promotion_key: None,
             skipped_rules: BTreeMap::new(),
             ..self.clone()
         };

@@ -1,11 +1,11 @@
 //! Schedules while the leader changes.
 
+use super::clocks::{Clocks, MINUTE};
 use super::placement::team;
 use super::processes::{eventually, signal};
 use super::sandbox::in_sandbox;
 use super::usage::sum;
 use super::{Cluster, SERVER};
-use crate::clocks::{Clocks, MINUTE};
 use crate::support::Space;
 use prost_types::Timestamp;
 use serde_json::Value;

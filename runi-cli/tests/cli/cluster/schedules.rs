@@ -1,9 +1,8 @@
 //! Scenarios that run by themselves, and backfills.
 
-use super::clocks::DAY;
+use super::clocks::{Clocks, DAY};
 use super::sandbox::in_sandbox;
 use super::{Cluster, SERVER, errors};
-use crate::clocks::Clocks;
 use crate::support::Space;
 use runi_model::interval::{Interval, IntervalUnit};
 use serde_json::Value;

@@ -412,14 +412,11 @@ impl StateCommit {
             document.claims.push(claim);
             return false;
         }
-        let Ok(mut state) = self.next_state(document, stamps) else {
+        let Ok(state) = self.next_state(document, stamps) else {
             return false;
         };
-        // The plan is unaware of the loss if it overwrites a single file, or resumes a repair.
-        if std::mem::take(&mut document.is_lost) {
-            state.erased_at = self.plan.update.planned_at();
-        }
 
+        document.is_lost = false;
         document.state = Some(state);
         document
             .claims

@@ -3,6 +3,7 @@
 use super::files;
 use super::fixture::{Fixture, commit, read_ids};
 use super::load::{intervals, replace_by};
+use runi_io::connector::{StateTarget, StoredState};
 use runi_io::dataset::{Resolution, RowIntegrity};
 use runi_io::sink::{BatchIdentity, CommitOutcome};
 use runi_model::ir::{StorageFormat, WriteMode};
@@ -96,8 +97,6 @@ fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
     let (file, directory) = (single_file(), partitions());
     for fixture in [&file, &directory] {
         fixture.load_of("a", &[1, 2]).run();
-        assert_eq!(fixture.stored().state.unwrap().erased_at, None);
-
         fs::write(state_file(fixture), "damaged").unwrap();
         assert_eq!(fixture.stored().state, None);
     }
@@ -113,11 +112,6 @@ fn a_damaged_state_only_stops_a_sink_that_keeps_rows() {
     load.run();
     assert_eq!(directory.ids(), [1, 2, 3]);
     assert_eq!(directory.stored().integrity, RowIntegrity::Intact);
-
-    // The damaged state may have recorded an erasure.
-    for fixture in [&file, &directory] {
-        assert!(fixture.stored().state.unwrap().erased_at.is_some());
-    }
 }
 
 #[test]
@@ -134,11 +128,18 @@ fn an_interrupted_repair_does_not_hide_that_the_state_was_deleted() {
     fs::write(&obstacle, "").unwrap();
     fixture.connector.sink().unwrap().commit(vec![prepared]);
     assert!(state_file(&fixture).is_file());
-    assert_eq!(fixture.stored().state, None);
+
+    // Readers must not take the rows for those of another tool, which have no privacy labels.
+    let target = StateTarget {
+        root: fixture.root(),
+        location: &fixture.location,
+    };
+    let state = fixture.connector.state().unwrap().read_state(&target);
+    assert!(matches!(state, Ok(StoredState::Lost)), "{state:?}");
 
     fs::remove_file(obstacle).unwrap();
     repair.run();
-    assert!(fixture.stored().state.unwrap().erased_at.is_some());
+    assert_eq!(fixture.ids(), [1, 2]);
 }
 
 #[test]

@@ -12,10 +12,9 @@ use super::times::TimedLoad;
 use super::write_order::{ValueRanges, WriteOrder};
 use super::{
     DatasetLayout, DatasetSpec, DatasetState, Fingerprint, LabelPendingIntervals, LoadId,
-    LoadRecord, OldestRuns, Resolution, RowTimes, StateConflict, StoredCheckpoint,
-    StoredTombstones, TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
+    LoadRecord, Resolution, RowTimes, StateConflict, StoredCheckpoint, StoredTombstones,
+    TargetChanges, TimeIndex, TombstoneChange, ValidationRecord,
 };
-use chrono::{DateTime, Utc};
 use runi_model::document::DocumentVersion;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -288,7 +287,6 @@ impl StateUpdate {
         state.tombstones = self.next_tombstones(current)?;
         state.validation = self.next_validation(current, changes);
         self.update_writers(&mut state, current, changes, replaces_all_rows);
-        self.update_oldest_runs(&mut state);
         Ok(state)
     }
 
@@ -467,30 +465,6 @@ impl StateUpdate {
                 state.incomplete_columns.insert(column.name.clone());
             }
         }
-    }
-
-    /// Dates the rows by this run, unless earlier rows remain.
-    fn update_oldest_runs(&self, state: &mut DatasetState) {
-        let spec = &self.spec;
-        let confirms_all = matches!(self.change, LoadChange::Confirmation(_)) && !spec.keeps_rows();
-        if self.starts_over() || confirms_all {
-            let earlier = std::mem::take(&mut state.oldest_runs);
-            if spec.is_per_interval && spec.resolution == Resolution::FullRefresh {
-                state.oldest_pending_runs.merge(&earlier);
-            }
-        } else if self.baseline.has_rows
-            && (state.oldest_runs.is_empty() || self.baseline.is_modified())
-        {
-            // Rows remain that the state does not describe, as after `--adopt`.
-            for (environment, _) in spec.oldest_runs.iter() {
-                state.oldest_runs.add_unknown(environment);
-            }
-        }
-
-        if state.reload_pending.values().all(BTreeSet::is_empty) {
-            state.oldest_pending_runs = OldestRuns::default();
-        }
-        state.oldest_runs.merge(&spec.oldest_runs);
     }
 
     /// Records the lowest values that the commit writes.
@@ -741,13 +715,6 @@ impl StateUpdate {
         self.baseline.had_state()
     }
 
-    /// When the update was planned, to the millisecond.
-    #[must_use]
-    pub fn planned_at(&self) -> Option<DateTime<Utc>> {
-        let (seconds, nanoseconds) = self.commit.get_timestamp()?.to_unix();
-        DateTime::from_timestamp(seconds.try_into().ok()?, nanoseconds)
-    }
-
     fn initial_state(&self) -> DatasetState {
         DatasetState {
             version: DocumentVersion,
@@ -760,8 +727,7 @@ impl StateUpdate {
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
             erasure: None,
-            // A lost state may have recorded an erasure at any time before this commit.
-            erased_at: self.planned_at().filter(|_| self.replaces_lost_state()),
+            erased_at: None,
             label_pending: LabelPendingIntervals::default(),
             incomplete_columns: BTreeSet::new(),
             row_count: (!self.baseline.has_rows).then_some(0),
@@ -774,8 +740,6 @@ impl StateUpdate {
             validation: None,
             times: TimeIndex::default(),
             write_order: WriteOrder::default(),
-            oldest_runs: OldestRuns::default(),
-            oldest_pending_runs: OldestRuns::default(),
             has_untracked_rows: self.baseline.has_rows,
             has_foreign_changes: false,
             adopters: (self.baseline.has_rows && self.baseline.is_modified()).then(BTreeSet::new),

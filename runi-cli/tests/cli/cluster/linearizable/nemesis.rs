@@ -2,9 +2,8 @@
 
 use super::eventually;
 use super::nodes::{self, AGENTS, Nodes, SERVERS, connect_all, cut};
-use crate::clocks::MINUTE;
 use crate::cluster::caller::Caller;
-use crate::cluster::clocks::DAY;
+use crate::cluster::clocks::{DAY, MINUTE};
 use crate::cluster::disks::{fill, free};
 use crate::cluster::processes::signal;
 use Fault::{Bridge, Clock, FullDisk, Isolate, Kill, Pause, Restart};

@@ -2,7 +2,7 @@
 //! small disks. This needs a sandbox.
 
 use super::eventually;
-use crate::clocks::Clocks;
+use crate::cluster::clocks::Clocks;
 use crate::cluster::processes::{children_of, control_groups, entries};
 use crate::cluster::{Cluster, errors};
 use crate::faults::SmallDisk;
