@@ -106,6 +106,7 @@ pub(super) fn exec(
     let records = RunLog::at(&root).records()?;
     let request = PromotionRequest {
         pipelines: &selected.pipelines,
+        has_selectors: !selectors.is_empty(),
         records: &records,
         source: &source,
         source_keys: environment_keys(global, &from, &selected.pipelines),
@@ -117,6 +118,10 @@ pub(super) fn exec(
         },
     };
     let plan = PromotionPlan::new(&request, &options)?;
+    for omission in plan.omissions() {
+        shell.warn(omission);
+    }
+
     let promotions = plan.promotions();
     if !is_json && !promotions.is_empty() {
         shell.print(&list(promotions, options.connectors.outputs()));

@@ -463,24 +463,86 @@ fn a_check_that_was_added_after_the_run_is_not_skipped() {
     rejected.stderr_has(&["`load` has other keys or checks in `prod`"]);
 }
 
-#[test]
-fn the_hashes_of_a_rotated_key_are_not_promoted() {
+/// `load` hashes a name with the key in the environment variable `KEY`.
+fn hashed_sales() -> Space {
     let space = layered(&copy("load", "in/sales.csv", "out/sales.csv"));
     let secret = "[env.prod]\nsecrets = { \"secret://workspace/mask-key\" = { env = \"KEY\" } }";
     space.replace("Runi.toml", "[env.prod]", secret);
     let field = "  name  string  @pii(name) @mask(hash)\n  amount ";
     space.replace("contracts/sale.contract", "  amount ", field);
     space.write("in/sales.csv", "id,name,amount\n1,Ada,10\n");
-    let with_key = |digit: &str, args: &[&str]| {
-        let output = space.command(args).env("KEY", digit.repeat(64)).output();
-        CommandResult::new(output.unwrap(), args)
-    };
-    with_key("a", &["run", "--env", "alice"]).exits(0);
+    space
+}
 
-    let rejected = with_key("b", &PROMOTE).exits(1);
+fn with_key(space: &Space, digit: &str, args: &[&str]) -> CommandResult {
+    let output = space.command(args).env("KEY", digit.repeat(64)).output();
+    CommandResult::new(output.unwrap(), args)
+}
+
+#[test]
+fn the_hashes_of_a_rotated_key_are_not_promoted() {
+    let space = hashed_sales();
+    with_key(&space, "a", &["run", "--env", "alice"]).exits(0);
+
+    let rejected = with_key(&space, "b", &PROMOTE).exits(1);
 
     rejected.stderr_has(&["`load` has other keys or checks in `prod`"]);
-    with_key("a", &PROMOTE).exits(0);
+    with_key(&space, "a", &PROMOTE).exits(0);
+}
+
+#[test]
+fn the_same_batch_is_promoted_again_after_a_key_rotation() {
+    let space = hashed_sales();
+    with_key(&space, "a", &["run", "--env", "prod"]).exits(0);
+    with_key(&space, "b", &["run", "--env", "alice"]).exits(0);
+    let rehashed = space.text("dev/alice/out/sales.csv");
+    assert_ne!(space.text("prod/out/sales.csv"), rehashed);
+
+    with_key(&space, "b", &PROMOTE).exits(0);
+
+    assert_eq!(space.text("prod/out/sales.csv"), rehashed);
+    let repeated = with_key(&space, "b", &PROMOTE).exits(0);
+    repeated.stderr_has(&["has no outputs that `prod` lacks"]);
+}
+
+#[test]
+fn a_deleted_output_stops_the_promotion_of_a_selected_scenario() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.write("in/sales.csv", "id,amount\n4,40\n");
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    let published = space.contents("prod");
+    std::fs::remove_file(space.path("dev/alice/out/report.csv")).unwrap();
+    let deleted = "`report` cannot be promoted, because its outputs in `alice` were deleted";
+
+    let selected = [&PROMOTE[..], &["report"]].concat();
+    let rejected = space.runi(&selected).exits(1);
+    rejected.stderr_has(&[deleted, "`runi run report --env alice --force`"]);
+    assert_eq!(space.contents("prod"), published);
+
+    space.runi(&PROMOTE).exits(0).stderr_has(&[deleted]);
+    assert_eq!(space.text("prod/out/d/clean.csv"), "id,amount\n4,40\n");
+}
+
+#[test]
+fn a_deleted_output_that_the_target_has_is_ignored() {
+    let space = cleaned_sales("out/d/clean.csv");
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    std::fs::remove_dir_all(space.path("dev/alice")).unwrap();
+
+    let promoted = space.runi(&[&PROMOTE[..], &["clean"]].concat()).exits(0);
+
+    assert!(!promoted.stderr.contains("deleted"), "{}", promoted.stderr);
+}
+
+#[test]
+fn an_unreadable_output_counts_as_changed() {
+    let space = FILE.space();
+    FILE.load(&space, "alice");
+    space.write("dev/alice/out/sales.csv", b"\xff\xfe\x00\r\x80");
+
+    let rejected = space.runi(&PROMOTE).exits(1);
+
+    rejected.stderr_has(&["`dev/alice/out/sales.csv` has changed since run"]);
 }
 
 #[test]

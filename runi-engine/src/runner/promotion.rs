@@ -2,7 +2,7 @@
 
 use crate::error::EngineError;
 use crate::run::{PromotedOutputs, Promotion, RunOptions, StaleInputs};
-use crate::status::{is_missing, is_unreadable};
+use crate::status::{has_rotated_key, is_missing, is_unreadable};
 use runi_io::connector::OutputRedirect;
 use runi_io::secret::SecretOrigins;
 use runi_model::interval::Interval;
@@ -16,6 +16,8 @@ use std::collections::BTreeSet;
 pub struct PromotionRequest<'a> {
     /// Compiled for the target environment, in dependency order.
     pub pipelines: &'a [Pipeline],
+    /// Whether the user has selected the `pipelines`, apart from those that others of them read.
+    pub has_selectors: bool,
     /// The run log, oldest first.
     pub records: &'a [RunRecord],
     /// Where the source environment writes its outputs.
@@ -65,6 +67,7 @@ pub enum PromotionError {
 #[derive(Debug)]
 pub struct PromotionPlan<'a> {
     promotions: Vec<Promotion<'a>>,
+    omissions: Vec<String>,
     stale_inputs: StaleInputs,
 }
 
@@ -79,12 +82,27 @@ impl<'a> PromotionPlan<'a> {
     ) -> Result<Self, PromotionError> {
         request.check_keys()?;
 
+        let is_deleted = |candidate: &Candidate<'_>| {
+            let Promotion { run, pipeline, .. } = &candidate.promotion;
+            has_deleted_outputs(run, pipeline, &|it| request.source.of(it), options)
+        };
+        let candidates = request.candidates(options).into_iter();
+        let (deleted, candidates): (Vec<_>, Vec<_>) = candidates.partition(is_deleted);
+
+        let (mut conflicts, mut omissions) = (Vec::new(), Vec::new());
+        for Candidate { promotion, .. } in deleted.iter().filter(|it| it.is_needed) {
+            if request.is_selected(&promotion.pipeline) {
+                conflicts.push(promotion.describe_deletion());
+            } else {
+                omissions.push(promotion.describe_deletion());
+            }
+        }
+
         let plan = Self {
-            promotions: select(request.candidates(options), options)?,
+            promotions: select(candidates, options)?,
+            omissions,
             stale_inputs: request.stale_inputs,
         };
-
-        let mut conflicts = Vec::new();
         for promotion in &plan.promotions {
             let is_strict = plan.stale_inputs == StaleInputs::Reject;
             let unverifiable = || promotion.unverifiable_output().filter(|_| is_strict);
@@ -111,6 +129,12 @@ impl<'a> PromotionPlan<'a> {
     #[must_use]
     pub fn promotions(&self) -> &[Promotion<'a>] {
         &self.promotions
+    }
+
+    /// One explanation for each run that the target lacks, but whose outputs were deleted.
+    #[must_use]
+    pub fn omissions(&self) -> &[String] {
+        &self.omissions
     }
 
     /// Commits the outputs with the state of their datasets, and returns the new run records.
@@ -215,22 +239,27 @@ impl<'a> PromotionRequest<'a> {
         }
     }
 
+    /// Whether the user has asked for `pipeline` itself, rather than for one of its readers.
+    fn is_selected(&self, pipeline: &Pipeline) -> bool {
+        let mut upstream = self.pipelines.iter().flat_map(|it| &it.upstream_sinks);
+        self.has_selectors && !upstream.any(|(_, sink)| sink.scenario == pipeline.slug)
+    }
+
     /// The last runs of the source environment, in the order of the pipelines.
     fn candidates(&self, options: &RunOptions) -> Vec<Candidate<'a>> {
         let mut candidates = Vec::new();
         for pipeline in self.expand_intervals() {
             let last_run_in =
-                |environment: &str, written: &dyn Fn(&DataLocation) -> DataLocation| {
-                    let run = last_successful_run(self.records, &pipeline, environment);
-                    run.filter(|run| !has_deleted_outputs(run, &pipeline, written, options))
-                };
-            let Some(run) = last_run_in(&self.source.environment, &|it| self.source.of(it)) else {
+                |environment| last_successful_run(self.records, &pipeline, environment);
+            let Some(run) = last_run_in(&self.source.environment) else {
                 continue;
             };
-            let current = last_run_in(&pipeline.environment, &|it| options.connectors.written(it));
+            let current = last_run_in(&pipeline.environment).filter(|current| {
+                let written = |location: &DataLocation| options.connectors.written(location);
+                !has_deleted_outputs(current, &pipeline, &written, options)
+            });
 
-            let has_same_batch =
-                current.is_some_and(|it| it.batch.is_some() && it.batch == run.batch);
+            let has_same_batch = current.is_some_and(|current| is_same_batch(current, run));
             if !has_same_batch && current.is_some_and(|current| supersedes(current, run)) {
                 continue;
             }
@@ -322,6 +351,11 @@ fn has_deleted_outputs(
 
     locations.peek().is_some()
         && locations.all(|it| is_missing(&it, options) && !is_unreadable(&it, options))
+}
+
+/// Whether two runs have processed the same inputs with the same code and the same keys.
+fn is_same_batch(left: &RunRecord, right: &RunRecord) -> bool {
+    left.batch.is_some() && left.batch == right.batch && !has_rotated_key(left, right)
 }
 
 /// Whether the target's `current` run has newer rows than `candidate`, from the same version of the

@@ -21,12 +21,16 @@ use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{
     DataLocation, Lookahead, Pipeline, PipelineNode, SourceNode, is_interval_template,
 };
+use runi_model::record::RunRecord;
 use runi_model::zone::Zone;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use uuid::Uuid;
+
+/// The start of the [`Input::name`] of a key.
+const KEY_INPUT: &str = "secret ";
 
 /// How the inputs of a completed interval differ from those of its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,7 +246,7 @@ impl InputVersions {
         load.has_same_sources(code, short_hash(self.sources))
     }
 
-    /// The value for [`RunRecord::input_versions`](runi_model::record::RunRecord::input_versions).
+    /// The value for [`RunRecord::input_versions`].
     pub(crate) fn by_name(&self) -> BTreeMap<String, String> {
         // A source can be both an own and a shared input. The former comes last, and is kept.
         let inputs = self.shared.iter().chain(&self.own);
@@ -921,6 +925,14 @@ pub(crate) fn key_version(pipeline: &Pipeline, options: &RunOptions) -> Fingerpr
     combine(&keys(pipeline, options))
 }
 
+/// Whether two runs have recorded different versions of a key for masks or encrypted files.
+pub(crate) fn has_rotated_key(left: &RunRecord, right: &RunRecord) -> bool {
+    left.input_versions.iter().any(|(name, version)| {
+        let other = right.input_versions.get(name);
+        name.starts_with(KEY_INPUT) && other.is_some_and(|other| other != version)
+    })
+}
+
 /// The keys for masks and encrypted files.
 fn keys(pipeline: &Pipeline, options: &RunOptions) -> Vec<Input> {
     let input = |reference: &String| {
@@ -932,7 +944,7 @@ fn keys(pipeline: &Pipeline, options: &RunOptions) -> Vec<Input> {
             Err(_) => Version::Unreadable,
         };
         Input {
-            name: format!("secret {reference}"),
+            name: format!("{KEY_INPUT}{reference}"),
             observed: version.into(),
         }
     };

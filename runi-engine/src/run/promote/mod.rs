@@ -237,6 +237,16 @@ impl Promotion<'_> {
         ))
     }
 
+    /// Explains that the outputs of the run no longer exist.
+    pub(crate) fn describe_deletion(&self) -> String {
+        let name = &self.pipeline.slug;
+        format!(
+            "`{name}` cannot be promoted, because its outputs in `{}` were deleted; run it again: {}",
+            self.redirect.environment,
+            self.rerun_command(name)
+        )
+    }
+
     /// The first sink that would lose all of its rows in the target, which a run there rejects.
     fn emptied_sink(&self, options: &RunOptions) -> Result<Option<&SinkNode>, EngineError> {
         // A single file may be emptied by a filter, but not by invalid input.
@@ -533,10 +543,16 @@ impl Promotion<'_> {
             EngineError::sink(&sink.name, why)
         };
 
-        let source = options
-            .connectors
-            .get(&location)?
-            .read(&written, &ReadOptions::default())?;
+        // The run has written a valid output.
+        let read_error = |error: StorageError| match error {
+            StorageError::BadInput { .. } | StorageError::BadShape { .. } => changed(),
+            error => error.into(),
+        };
+
+        let connector = options.connectors.get(&location)?;
+        let source = connector
+            .read(&written, &ReadOptions::default())
+            .map_err(read_error)?;
         let spec = SinkSpec {
             dataset: dataset_spec(&self.pipeline, sink, options),
             ..SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
@@ -546,8 +562,8 @@ impl Promotion<'_> {
         let mut target = unordered_rows::wrap_copy(&self.pipeline, sink, &spec, target);
 
         let mut rows = 0;
-        while let Some(mut piece) = source.reader.next()? {
-            while let Some(decoded) = piece.next_batch()? {
+        while let Some(mut piece) = source.reader.next().map_err(read_error)? {
+            while let Some(decoded) = piece.next_batch().map_err(read_error)? {
                 if options.interrupt.load(Relaxed) {
                     return Err(EngineError::Interrupted);
                 }
@@ -559,7 +575,7 @@ impl Promotion<'_> {
             }
         }
 
-        let files = source.reader.finish()?;
+        let files = source.reader.finish().map_err(read_error)?;
         let mut outputs = self.run.outputs.iter();
         let Some(recorded) = outputs.find(|output| output.name == sink.name) else {
             return Err(changed());
