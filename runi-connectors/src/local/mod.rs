@@ -118,7 +118,11 @@ impl Source for LocalConnector {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        open_files(spec, list_files(spec)?, options)
+        let files = match spec.read_before.and_then(|it| it.take_listing(spec)) {
+            Some(files) => files,
+            None => list_files(spec)?,
+        };
+        open_files(spec, files, options)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {

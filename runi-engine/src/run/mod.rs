@@ -499,7 +499,7 @@ impl RunStart {
     fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
-        input_versions: Option<InputVersions>,
+        mut input_versions: Option<InputVersions>,
         stream: Option<Arc<StreamBatch>>,
         retry: &RetryPlan,
         clock: RunClock,
@@ -519,6 +519,10 @@ impl RunStart {
                 let mut checkpoint =
                     ResumePoint::find(pipeline, options, &datasets, retry.partial_batch())?;
                 if let Some(start) = &mut checkpoint {
+                    if let Some(versions) = &mut input_versions {
+                        start.read.set_listings(versions.take_listings());
+                    }
+
                     let redeliveries = &retry.redeliveries;
                     start.check_sources(
                         pipeline,

@@ -7,8 +7,8 @@
 use super::StaleReason;
 use super::upstream::{IntervalVersion, RowSelection, UpstreamDataset, WriterIntervals, mix};
 use super::versions::{
-    DatasetLookup, Observation, Version, count_rows, find_dataset, ignore_denial, observe,
-    observe_storage,
+    DatasetLookup, Observation, ObservedLocation, Version, count_rows, find_dataset, ignore_denial,
+    observe, observe_storage,
 };
 use super::volatility::volatility;
 use crate::run::RunOptions;
@@ -17,6 +17,7 @@ use runi_io::dataset::{
     DatasetState, Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset,
 };
 use runi_io::secret::find_key;
+use runi_io::source::FileListing;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{
     DataLocation, Lookahead, Pipeline, PipelineNode, SourceNode, is_interval_template,
@@ -112,6 +113,8 @@ pub(crate) struct InputVersions {
     volatility: Option<&'static str>,
     /// The datasets whose states the versions were taken from.
     datasets: Arc<Vec<ObservedDataset>>,
+    /// See [`InputVersions::take_listings`].
+    listings: Arc<Vec<FileListing>>,
 }
 
 /// The known versions of one source.
@@ -185,6 +188,12 @@ impl InputVersions {
     pub(crate) fn wait_until_stable(&self) {
         let racy_for = self.all().map(|input| input.observed.racy_for).max();
         std::thread::sleep(racy_for.unwrap_or_default());
+    }
+
+    /// The files behind the versions of the `since=last` sources that no scenario writes. Listing
+    /// them is most of the work of an incremental run, so it only does so once.
+    pub(crate) fn take_listings(&mut self) -> Vec<FileListing> {
+        Arc::unwrap_or_clone(std::mem::take(&mut self.listings))
     }
 
     /// The value for [`LoadRecord::input_versions`]. Call it after the sources were opened.
@@ -448,6 +457,7 @@ impl<'a> ScenarioInputs<'a> {
                 shared: vec![settings(pipeline)],
                 volatility: volatility(pipeline),
                 datasets: Arc::default(),
+                listings: Arc::default(),
             },
             by_interval: Vec::new(),
             purgeable: Vec::new(),
@@ -504,7 +514,16 @@ impl<'a> ScenarioInputs<'a> {
             return;
         }
 
-        let (observed, dataset) = observe(location, has_interval, options);
+        let ObservedLocation {
+            observed,
+            dataset,
+            listing,
+        } = observe(location, has_interval, options);
+        // The run may still complete an upstream commit, which would change the files.
+        if source.only_new && !is_written {
+            Arc::make_mut(&mut self.common.listings).extend(listing);
+        }
+
         let dataset = ignore_denial(dataset, location, is_written);
         self.remember_state(location, &dataset);
         if has_interval && let Some(dataset) = self.dataset_or_unreadable(&name, dataset) {

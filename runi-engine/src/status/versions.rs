@@ -13,7 +13,7 @@ use rayon::prelude::*;
 use runi_io::StorageError;
 use runi_io::connector::{Connectors, StateTarget};
 use runi_io::dataset::{Fingerprint, RowIntegrity, StoredDataset};
-use runi_io::source::{DataFile, SourceSpec};
+use runi_io::source::{DataFile, FileListing, SourceSpec};
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, is_bucket, is_partition_file};
 use std::path::Path;
@@ -63,13 +63,31 @@ impl From<Version> for Observation {
 /// The result of [`find_dataset`].
 pub(super) type DatasetLookup = Result<Option<StoredDataset>, StorageError>;
 
+/// The result of [`observe`].
+pub(super) struct ObservedLocation {
+    pub(super) observed: Observation,
+    pub(super) dataset: DatasetLookup,
+    /// `None` unless the location has files.
+    pub(super) listing: Option<FileListing>,
+}
+
+impl ObservedLocation {
+    fn without_files(version: Version, dataset: DatasetLookup) -> Self {
+        Self {
+            observed: version.into(),
+            dataset,
+            listing: None,
+        }
+    }
+}
+
 /// The version of a location, and its dataset if it may be one. A database is only asked for its
 /// state if the caller `needs_dataset`.
 pub(super) fn observe(
     location: &DataLocation,
     needs_dataset: bool,
     options: &RunOptions,
-) -> (Observation, DatasetLookup) {
+) -> ObservedLocation {
     let dataset_if = |is_needed: bool| {
         if is_needed {
             find_dataset(location, options)
@@ -79,34 +97,39 @@ pub(super) fn observe(
     };
 
     if location.only_appends() || location.is_http_api() {
-        return (Version::Unversioned.into(), Ok(None));
+        return ObservedLocation::without_files(Version::Unversioned, Ok(None));
     }
     // An `update` by another client may leave no trace that the state could reveal.
     if location.format.is_database() {
-        return (Version::Unversioned.into(), dataset_if(needs_dataset));
+        return ObservedLocation::without_files(Version::Unversioned, dataset_if(needs_dataset));
     }
     if location.format.is_versioned() {
         let dataset = find_dataset(location, options);
         let version = data_version(&dataset);
         let version = version.unwrap_or_else(|| table_version(location, options));
-        return (version.into(), dataset);
+        return ObservedLocation::without_files(version, dataset);
     }
 
     // Comparing a large directory with its state would list it once more.
-    let files = match list_files(location, options) {
-        Ok(files) => files,
-        Err(error) => return (Version::Unreadable.into(), Err(error)),
+    let listing = match list_files(location, options) {
+        Ok(listing) => listing,
+        Err(error) => return ObservedLocation::without_files(Version::Unreadable, Err(error)),
     };
+    let files = &listing.files;
     let is_partition =
         |file: &DataFile| file.name.rsplit('/').next().is_some_and(is_partition_file);
     let may_be_dataset = files.len() == 1 || files.iter().any(is_partition);
     let dataset = dataset_if(may_be_dataset);
 
-    let observation = match data_version(&dataset) {
+    let observed = match data_version(&dataset) {
         Some(version) if location.shape.file_modified.is_none() => version.into(),
-        _ => observe_files(location, &files),
+        _ => observe_files(location, files),
     };
-    (observation, dataset)
+    ObservedLocation {
+        observed,
+        dataset,
+        listing: Some(listing).filter(|listing| !listing.files.is_empty()),
+    }
 }
 
 /// The version that the storage itself reports, for a location that is only a part of a dataset.
@@ -117,7 +140,7 @@ pub(super) fn observe_storage(location: &DataLocation, options: &RunOptions) -> 
         table_version(location, options).into()
     } else {
         match list_files(location, options) {
-            Ok(files) => observe_files(location, &files),
+            Ok(listing) => observe_files(location, &listing.files),
             Err(_) => Version::Unreadable.into(),
         }
     }
@@ -248,15 +271,12 @@ fn table_version(location: &DataLocation, options: &RunOptions) -> Version {
     }
 }
 
-fn list_files(
-    location: &DataLocation,
-    options: &RunOptions,
-) -> Result<Vec<DataFile>, StorageError> {
+fn list_files(location: &DataLocation, options: &RunOptions) -> Result<FileListing, StorageError> {
     let spec = SourceSpec {
         interrupt: &options.interrupt,
         ..SourceSpec::of(&location.path, location, None, &options.root)
     };
-    options.connectors.files(&spec)
+    options.connectors.listing(&spec)
 }
 
 fn observe_files(location: &DataLocation, files: &[DataFile]) -> Observation {

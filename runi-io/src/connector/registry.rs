@@ -8,7 +8,8 @@ use crate::secret::file_key::FileKeys;
 use crate::secret::{FileKey, SecretOrigin};
 use crate::sink::{DynSink, SinkSpec, SinkWriter};
 use crate::source::{
-    CursorColumn, DataFile, OpenSource, ReadOptions, SourceSpec, SourceStatus, content_digest,
+    CursorColumn, DataFile, FileListing, OpenSource, ReadOptions, SourceSpec, SourceStatus,
+    content_digest,
 };
 use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
@@ -195,16 +196,28 @@ impl Connectors {
     /// # Errors
     /// When they cannot be listed.
     pub fn files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+        Ok(self.listing(spec)?.files)
+    }
+
+    /// Like [`Connectors::files`], with the location that has the files.
+    ///
+    /// # Errors
+    /// When they cannot be listed.
+    pub fn listing(&self, spec: &SourceSpec<'_>) -> Result<FileListing, StorageError> {
         self.reject_split_source(spec)?;
 
-        let locations = self.source_locations(spec);
-        for (layer, location) in locations.preferred.iter().enumerate() {
-            let files = self.files_at(location, spec)?;
+        let ReadLocations { preferred, last } = self.source_locations(spec);
+        for (layer, location) in preferred.into_iter().enumerate() {
+            let files = self.files_at(&location, spec)?;
             if !files.is_empty() || self.has_enclosing_dataset(layer, spec)? {
-                return Ok(files);
+                return Ok(FileListing { location, files });
             }
         }
-        self.files_at(&locations.last, spec)
+
+        Ok(FileListing {
+            files: self.files_at(&last, spec)?,
+            location: last,
+        })
     }
 
     pub(super) fn files_at(

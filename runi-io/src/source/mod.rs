@@ -37,8 +37,8 @@ pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 pub use demand::SourceDemand;
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
 pub use file::{
-    Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
-    ReadDecompressed,
+    Blob, BlobReader, DataFile, FileListing, FileReadOptions, LineConverter, LineReader, OpenFile,
+    ReadAt, ReadDecompressed,
 };
 pub use log::{LogConnection, LogSource, PartitionOffsets, RecordStamp};
 pub use names::NameIndex;

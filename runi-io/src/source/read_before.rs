@@ -5,7 +5,7 @@ use super::copies::{
     CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, Original, ReplacedHead,
     StoredHead, find_copies,
 };
-use super::file::DataFile;
+use super::file::{DataFile, FileListing};
 use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{ErrorCategory, StorageError};
@@ -267,6 +267,8 @@ pub struct ReadBefore {
     skipped: Mutex<BTreeMap<Arc<str>, String>>,
     /// See [`ReadBefore::is_feed`].
     feeds: Mutex<BTreeSet<String>>,
+    /// See [`ReadBefore::take_listing`].
+    listings: Mutex<Vec<FileListing>>,
 }
 
 /// The result of comparing a file with the other files of a source.
@@ -429,6 +431,29 @@ impl ReadBefore {
         } else {
             feeds.remove(source);
         }
+    }
+
+    /// Provides the files that were listed just before this run, for [`Self::take_listing`].
+    pub fn set_listings(&mut self, listings: Vec<FileListing>) {
+        self.listings = Mutex::new(listings);
+    }
+
+    /// The files of a source as they were listed just before this run, which saves a second listing.
+    /// `None` if there is no such listing, or a file that the run has to inspect has changed since.
+    ///
+    /// The other files keep their stamps, so the next run notices any later change to them.
+    pub fn take_listing(&self, spec: &SourceSpec<'_>) -> Option<Vec<DataFile>> {
+        let mut listings = lock(&self.listings);
+        let index = listings.iter().position(|it| it.location == *spec.location);
+        let FileListing { files, .. } = listings.swap_remove(index?);
+        drop(listings);
+
+        let is_usable = |file: &DataFile| {
+            let stamp = self.files.get(&*file.name);
+            stamp.is_some_and(|stamp| matches_stamp(file, stamp))
+                || file.check_unchanged(spec.name).is_ok()
+        };
+        files.par_iter().all(is_usable).then_some(files)
     }
 
     /// Filters out the files that an earlier run has read in their current state, except for the
@@ -932,7 +957,7 @@ impl ReadBefore {
         stamp: &FileStamp,
         rewrites: &InputRewrites,
     ) -> Result<bool, StorageError> {
-        if stamp.bytes == file.bytes && is_older(file, stamp) {
+        if matches_stamp(file, stamp) {
             return Ok(true);
         }
 
@@ -1314,6 +1339,11 @@ fn is_record_boundary(
 fn is_older(file: &DataFile, stamp: &FileStamp) -> bool {
     file.changed_at()
         .is_some_and(|changed| changed < time(stamp.at))
+}
+
+/// Whether the metadata of a file proves that it has the content of `stamp`.
+fn matches_stamp(file: &DataFile, stamp: &FileStamp) -> bool {
+    stamp.bytes == file.bytes && is_older(file, stamp)
 }
 
 /// Whether a file has exactly the content of `stamp`, apart from what an erasure has changed.

@@ -4,7 +4,9 @@
 use super::{StateDocument, StateFile};
 use crate::object::{ObjectStores, wait};
 use futures::TryStreamExt;
-use object_store::{GetResult, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
+use object_store::{
+    GetResult, GetResultPayload, ObjectStoreExt, PutMode, PutPayload, UpdateVersion,
+};
 use runi_io::path::{remote_address, sync_parent};
 use runi_io::sink::LocalEffect;
 use runi_io::{StorageError, if_found, temp};
@@ -98,16 +100,12 @@ impl StateFile {
             return Err(StorageError::io("read", directory)(error));
         }
 
-        // A state has no zero byte, so this does not read a sparse file to its end.
-        let mut bytes = Vec::new();
         let read = runi_state::check_file(&self.0)
             .map_err(|error| error.source)
             .and_then(|()| File::open(&self.0))
-            .and_then(|file| {
-                BufReader::with_capacity(256 << 10, file.take(MAX_BYTES)).read_until(0, &mut bytes)
-            });
+            .and_then(read_state_file);
         match read {
-            Ok(_) => StateDocument::decode(&bytes).map_err(StorageError::io("read", &self.0)),
+            Ok(bytes) => StateDocument::decode(&bytes).map_err(StorageError::io("read", &self.0)),
             // If a file is in the way, the sink reports it.
             Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
                 Ok(StateDocument::default())
@@ -195,10 +193,27 @@ impl StateFile {
     }
 }
 
-/// Reads an encoded state. Stops as soon as it is too long or has a zero byte, so that the result
-/// then fails to decode.
+/// Reads an encoded state. Stops as soon as it is too long or has a zero byte, as a sparse file does,
+/// so that the result then fails to decode.
+fn read_state_file(file: File) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    BufReader::with_capacity(256 << 10, file.take(MAX_BYTES)).read_until(0, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Like [`read_state_file`], for an object.
 pub(crate) async fn download_state(found: GetResult) -> object_store::Result<Vec<u8>> {
-    let mut chunks = found.into_stream();
+    let mut chunks = match found.payload {
+        GetResultPayload::Stream(chunks) => chunks,
+        // As a stream, a local file would take a round trip to another thread for every 8 KiB.
+        GetResultPayload::File(file, _) => {
+            return read_state_file(file).map_err(|error| object_store::Error::Generic {
+                store: "LocalFileSystem",
+                source: error.into(),
+            });
+        }
+    };
+
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.try_next().await? {
         bytes.extend_from_slice(&chunk);

@@ -279,6 +279,64 @@ Scenario: Load
 }
 
 #[test]
+fn files_that_change_after_their_listing_are_appended_once() {
+    fn rename(fixture: &Fixture, day: u32) {
+        let path = fixture.root().join(format!("in/{}.csv", january(day)));
+        std::fs::rename(&path, path.with_extension("old.csv")).unwrap();
+    }
+
+    // Day 5 is new, with the value 5. Each case has the values after this run, and after the next.
+    type Change = fn(&Fixture);
+    let cases: [(&str, Change, &str, &str); 5] = [
+        ("another new file", |it| deliver(it, 6, 6), "5", "56"),
+        ("new file replaced", |it| deliver(it, 5, 6), "6", "6"),
+        ("new file renamed", |it| rename(it, 5), "5", "5"),
+        (
+            "old file grown",
+            |it| it.write("in/2026-01-01.csv", "day,v\n2026-01-01,1\n2026-01-01,6\n"),
+            "5",
+            "56",
+        ),
+        (
+            "old file rotated",
+            |it| {
+                rename(it, 1);
+                deliver(it, 1, 6);
+            },
+            "5",
+            "56",
+        ),
+    ];
+
+    let scenario = r#"
+Scenario: Load
+  @source(type=csv, path="in", contract=Item, since=last) as items
+  @sink(type=delta, path="out/all", mode=append)
+"#;
+    let fixtures = cases.map(|_| Arc::new(workspace(scenario)));
+    // A timestamp only proves that a file is older than a run if they are a second apart.
+    std::thread::sleep(std::time::Duration::from_millis(1100));
+
+    for ((case, change, after_race, at_last), fixture) in cases.into_iter().zip(fixtures) {
+        let added = || {
+            let mut values = values(&fixture, "out/all", "v");
+            values.sort();
+            values.concat().strip_prefix("1111").unwrap().to_owned()
+        };
+        Command::new(&fixture).run();
+        deliver(&fixture, 5, 5);
+
+        let mut racing = Command::new(&fixture);
+        racing.options.connectors = before_open(&fixture, change);
+        racing.run();
+        assert_eq!(added(), after_race, "{case}");
+
+        Command::new(&fixture).run();
+        assert_eq!(added(), at_last, "{case}");
+    }
+}
+
+#[test]
 fn a_concurrent_backfill_of_other_days_leaves_a_day_fresh() {
     let fixture = Arc::new(workspace(
         r#"
