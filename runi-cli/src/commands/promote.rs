@@ -12,11 +12,13 @@ use runi_engine::run::{Promotion, StaleInputs};
 use runi_engine::runner::{EnvironmentKeys, PromotionError, PromotionPlan, PromotionRequest};
 use runi_io::connector::OutputRedirect;
 use runi_io::run_log::RunLog;
+use runi_lang::select::select;
 use runi_lang::workspace::{MissingRequirements, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::record::{FileRecord, RunRecord};
 use runi_model::text::quoted;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -106,7 +108,7 @@ pub(super) fn exec(
     let records = RunLog::at(&root).records()?;
     let request = PromotionRequest {
         pipelines: &selected.pipelines,
-        has_selectors: !selectors.is_empty(),
+        selected: selected_slugs(&workspace, &args.scenarios)?,
         records: &records,
         source: &source,
         source_keys: environment_keys(global, &from, &selected.pipelines),
@@ -118,8 +120,12 @@ pub(super) fn exec(
         },
     };
     let plan = PromotionPlan::new(&request, &options)?;
-    for omission in plan.omissions() {
-        shell.warn(omission);
+    if !plan.deleted().is_empty() {
+        shell.warn(&format!(
+            "some runs of {} are left out, because their outputs were deleted in `{}`",
+            quoted(plan.deleted()),
+            source.environment
+        ));
     }
 
     let promotions = plan.promotions();
@@ -147,7 +153,9 @@ pub(super) fn exec(
     }
     if is_json {
         let planned: Vec<&RunRecord> = promotions.iter().map(|promotion| promotion.run).collect();
-        shell.print_json(&json!({ "planned": planned, "published": published }))?;
+        shell.print_json(
+            &json!({ "planned": planned, "published": published, "deleted": plan.deleted() }),
+        )?;
     }
     Ok(recovery::exit_code(&recovered))
 }
@@ -175,6 +183,24 @@ impl From<PromotionError> for CommandError {
             PromotionError::Engine(error) => error.into(),
         }
     }
+}
+
+/// The scenarios that the `selectors` match, without those that are only upstream of them.
+fn selected_slugs(
+    workspace: &Workspace,
+    selectors: &[String],
+) -> Result<BTreeSet<String>, CommandError> {
+    if selectors.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
+    let without_upstream = |selector: &String| selector.trim_start_matches('+').to_owned();
+    let selectors: Vec<String> = selectors.iter().map(without_upstream).collect();
+    let scenarios: Vec<_> = workspace.scenarios().map(|(_, facts)| facts).collect();
+
+    let indexes = select(&scenarios, &selectors)?.into_iter();
+    let selected = indexes.filter_map(|index| scenarios.get(index));
+    Ok(selected.map(|scenario| scenario.slug.clone()).collect())
 }
 
 /// The keys that `pipelines` would use in the workspace's environment.

@@ -357,9 +357,7 @@ fn rows_that_the_target_has_erased_from_an_interval_are_not_promoted() {
 }
 
 fn load_next_day(space: &Space) {
-    let next_day = ["--start", "2026-01-02", "--end", "2026-01-02"];
-    let load = [&["run", "load", "--env", "prod"], &next_day[..]].concat();
-    space.runi(&load).exits(0);
+    space.runi(&load_day("prod", "2026-01-02")).exits(0);
 }
 
 #[test]
@@ -506,21 +504,91 @@ fn the_same_batch_is_promoted_again_after_a_key_rotation() {
 }
 
 #[test]
+fn a_key_rotation_does_not_bring_back_an_erased_row() {
+    let space = hashed_sales();
+    with_key(&space, "a", &["run", "--env", "prod"]).exits(0);
+    with_key(&space, "b", &["run", "--env", "alice"]).exits(0);
+    let erase = ["privacy", "erase", "Sale.id=1", "--env", "prod", "--yes"];
+    with_key(&space, "a", &erase);
+    assert_eq!(space.text("prod/out/sales.csv"), "id,name,amount\n");
+
+    let rejected = with_key(&space, "b", &PROMOTE).exits(1);
+
+    rejected.stderr_has(&["rows of `load` were erased or edited in `prod`"]);
+    assert_eq!(space.text("prod/out/sales.csv"), "id,name,amount\n");
+}
+
+fn load_day<'a>(environment: &'a str, day: &'a str) -> Vec<&'a str> {
+    let load = ["run", "load", "--env", environment];
+    [&load[..], &["--start", day, "--end", day]].concat()
+}
+
+#[test]
+fn the_intervals_of_a_dataset_never_get_different_keys() {
+    let space = hashed_sales();
+    let daily = "  @interval(day)\n  @sink(type=csv, path=\"out/${start}.csv\"";
+    let sink = "  @sink(type=csv, path=\"out/sales.csv\"";
+    space.replace("features/sales.dsl", sink, daily);
+    with_key(&space, "a", &load_day("alice", "2026-01-01")).exits(0);
+    with_key(&space, "a", &PROMOTE).exits(0);
+    std::fs::remove_dir_all(space.path("dev/alice")).unwrap();
+    with_key(&space, "b", &load_day("alice", "2026-01-02")).exits(0);
+
+    let dry_run = ["promote", "--env", "alice"];
+    for command in [&load_day("prod", "2026-01-02")[..], &dry_run, &PROMOTE] {
+        let rejected = with_key(&space, "b", command);
+
+        rejected.stderr_has(&["E0840"]);
+        assert!(!space.exists("prod/out/2026-01-02.csv"), "{command:?}");
+    }
+}
+
+#[test]
 fn a_deleted_output_stops_the_promotion_of_a_selected_scenario() {
     let space = cleaned_sales("out/d/clean.csv");
     space.write("in/sales.csv", "id,amount\n4,40\n");
     space.runi(&["run", "--env", "alice"]).exits(0);
     let published = space.contents("prod");
     std::fs::remove_file(space.path("dev/alice/out/report.csv")).unwrap();
-    let deleted = "`report` cannot be promoted, because its outputs in `alice` were deleted";
 
-    let selected = [&PROMOTE[..], &["report"]].concat();
-    let rejected = space.runi(&selected).exits(1);
-    rejected.stderr_has(&[deleted, "`runi run report --env alice --force`"]);
+    for selectors in [&["report"][..], &["clean", "report"], &["clean+"]] {
+        let rejected = space.runi(&[&PROMOTE[..], selectors].concat()).exits(1);
+        rejected.stderr_has(&[
+            "an output of `report` was deleted in `alice`",
+            "`runi run report --env alice --force`",
+        ]);
+    }
     assert_eq!(space.contents("prod"), published);
 
-    space.runi(&PROMOTE).exits(0).stderr_has(&[deleted]);
+    let promoted = space.runi(&PROMOTE).exits(0);
+    promoted.stderr_has(&["some runs of `report` are left out"]);
     assert_eq!(space.text("prod/out/d/clean.csv"), "id,amount\n4,40\n");
+}
+
+#[test]
+fn a_run_is_left_out_if_one_of_its_outputs_was_deleted() {
+    let second_sink = "  @sink(type=csv, path=\"out/b.csv\", contract=Sale)\n";
+    let space = layered(&(copy("load", "in/sales.csv", "out/a.csv") + second_sink));
+    space.runi(&["run", "--env", "alice"]).exits(0);
+    std::fs::remove_file(space.path("dev/alice/out/b.csv")).unwrap();
+
+    let as_json = [&PROMOTE[..], &["--format", "json"]].concat();
+    let report = space.runi(&as_json).exits(0).json();
+
+    assert_eq!(report["deleted"], serde_json::json!(["load"]));
+    assert!(!space.exists("prod/out"));
+}
+
+#[test]
+fn a_deleted_interval_does_not_stop_the_promotion_of_another_one() {
+    let space = DAILY_FILES.space();
+    DAILY_FILES.load(&space, "alice");
+    std::fs::remove_dir_all(space.path("dev/alice")).unwrap();
+    space.runi(&load_day("alice", "2026-01-02")).exits(0);
+
+    let promoted = space.runi(&[&PROMOTE[..], &["load"]].concat()).exits(0);
+
+    promoted.stderr_has(&["some runs of `load` are left out", "Published"]);
 }
 
 #[test]

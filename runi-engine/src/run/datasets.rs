@@ -430,6 +430,18 @@ impl Datasets {
         Ok(datasets)
     }
 
+    /// As [`Self::reconcile`], for a caller that reads no source.
+    ///
+    /// # Errors
+    /// If the state of a sink cannot be read, or conflicts with the scenario.
+    pub(super) fn reconcile_sinks(
+        pipeline: &Pipeline,
+        options: &RunOptions,
+        keys: &MaskKeys,
+    ) -> Result<Self, EngineError> {
+        Self::of_sinks(pipeline, options, keys, &StoredSources::default())
+    }
+
     fn of_sinks(
         pipeline: &Pipeline,
         options: &RunOptions,
@@ -466,8 +478,7 @@ impl Datasets {
             resolution: Resolution::Inspect,
             ..options.clone()
         };
-        let sources = StoredSources::default();
-        Self::of_sinks(pipeline, &options, &MaskKeys::default(), &sources)
+        Self::reconcile_sinks(pipeline, &options, &MaskKeys::default())
     }
 
     /// The datasets for the later batches of a stream, once the first has resolved all differences.

@@ -2,22 +2,22 @@
 
 use crate::error::EngineError;
 use crate::run::{PromotedOutputs, Promotion, RunOptions, StaleInputs};
-use crate::status::{has_rotated_key, is_missing, is_unreadable};
+use crate::status::{have_different_keys, is_missing, is_unreadable};
 use runi_io::connector::OutputRedirect;
 use runi_io::secret::SecretOrigins;
 use runi_model::interval::Interval;
 use runi_model::ir::{DataLocation, Pipeline, SinkNode};
 use runi_model::location_pattern::LocationPattern;
 use runi_model::record::{RunRecord, RunStatus};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What to promote, and from where.
 #[derive(Debug)]
 pub struct PromotionRequest<'a> {
     /// Compiled for the target environment, in dependency order.
     pub pipelines: &'a [Pipeline],
-    /// Whether the user has selected the `pipelines`, apart from those that others of them read.
-    pub has_selectors: bool,
+    /// The slugs of the `pipelines` that the user has asked for. Their outputs must still exist.
+    pub selected: BTreeSet<String>,
     /// The run log, oldest first.
     pub records: &'a [RunRecord],
     /// Where the source environment writes its outputs.
@@ -67,7 +67,7 @@ pub enum PromotionError {
 #[derive(Debug)]
 pub struct PromotionPlan<'a> {
     promotions: Vec<Promotion<'a>>,
-    omissions: Vec<String>,
+    deleted: BTreeSet<String>,
     stale_inputs: StaleInputs,
 }
 
@@ -82,25 +82,28 @@ impl<'a> PromotionPlan<'a> {
     ) -> Result<Self, PromotionError> {
         request.check_keys()?;
 
-        let is_deleted = |candidate: &Candidate<'_>| {
-            let Promotion { run, pipeline, .. } = &candidate.promotion;
-            has_deleted_outputs(run, pipeline, &|it| request.source.of(it), options)
-        };
-        let candidates = request.candidates(options).into_iter();
-        let (deleted, candidates): (Vec<_>, Vec<_>) = candidates.partition(is_deleted);
+        let (deleted, candidates): (Vec<_>, Vec<_>) = request
+            .candidates(options)
+            .into_iter()
+            .partition(|it| request.has_deleted_output(&it.promotion, options));
 
-        let (mut conflicts, mut omissions) = (Vec::new(), Vec::new());
-        for Candidate { promotion, .. } in deleted.iter().filter(|it| it.is_needed) {
-            if request.is_selected(&promotion.pipeline) {
+        // The last interval stands for its scenario.
+        let deleted = deleted.into_iter().filter(|it| it.is_needed);
+        let deleted: BTreeMap<String, Promotion<'_>> = deleted
+            .map(|it| (it.promotion.pipeline.slug.clone(), it.promotion))
+            .collect();
+
+        let mut conflicts = Vec::new();
+        for (slug, promotion) in &deleted {
+            let has_other_intervals = candidates.iter().any(|it| it.promotion.run.slug == *slug);
+            if request.selected.contains(slug) && !has_other_intervals {
                 conflicts.push(promotion.describe_deletion());
-            } else {
-                omissions.push(promotion.describe_deletion());
             }
         }
 
         let plan = Self {
             promotions: select(candidates, options)?,
-            omissions,
+            deleted: deleted.into_keys().collect(),
             stale_inputs: request.stale_inputs,
         };
         for promotion in &plan.promotions {
@@ -131,10 +134,10 @@ impl<'a> PromotionPlan<'a> {
         &self.promotions
     }
 
-    /// One explanation for each run that the target lacks, but whose outputs were deleted.
+    /// The slugs of the scenarios with a run that is left out, because one of its outputs was deleted.
     #[must_use]
-    pub fn omissions(&self) -> &[String] {
-        &self.omissions
+    pub fn deleted(&self) -> &BTreeSet<String> {
+        &self.deleted
     }
 
     /// Commits the outputs with the state of their datasets, and returns the new run records.
@@ -239,10 +242,10 @@ impl<'a> PromotionRequest<'a> {
         }
     }
 
-    /// Whether the user has asked for `pipeline` itself, rather than for one of its readers.
-    fn is_selected(&self, pipeline: &Pipeline) -> bool {
-        let mut upstream = self.pipelines.iter().flat_map(|it| &it.upstream_sinks);
-        self.has_selectors && !upstream.any(|(_, sink)| sink.scenario == pipeline.slug)
+    /// Whether an output of a run no longer exists in the source environment.
+    fn has_deleted_output(&self, promotion: &Promotion<'_>, options: &RunOptions) -> bool {
+        outputs_with_rows(promotion.run, &promotion.pipeline)
+            .any(|location| is_deleted(&self.source.of(location), options))
     }
 
     /// The last runs of the source environment, in the order of the pipelines.
@@ -254,12 +257,10 @@ impl<'a> PromotionRequest<'a> {
             let Some(run) = last_run_in(&self.source.environment) else {
                 continue;
             };
-            let current = last_run_in(&pipeline.environment).filter(|current| {
-                let written = |location: &DataLocation| options.connectors.written(location);
-                !has_deleted_outputs(current, &pipeline, &written, options)
-            });
+            let current = last_run_in(&pipeline.environment)
+                .filter(|current| !has_lost_all_outputs(current, &pipeline, options));
 
-            let has_same_batch = current.is_some_and(|current| is_same_batch(current, run));
+            let has_same_batch = current.is_some_and(|it| has_same_batch_and_keys(it, run));
             if !has_same_batch && current.is_some_and(|current| supersedes(current, run)) {
                 continue;
             }
@@ -335,27 +336,32 @@ fn last_successful_run<'a>(
     })
 }
 
-/// Whether `run` wrote rows, and all outputs with rows are gone. `written` redirects a declared location.
-fn has_deleted_outputs(
-    run: &RunRecord,
-    pipeline: &Pipeline,
-    written: &dyn Fn(&DataLocation) -> DataLocation,
-    options: &RunOptions,
-) -> bool {
+/// The declared locations of the sinks to which `run` wrote rows.
+fn outputs_with_rows<'a>(
+    run: &'a RunRecord,
+    pipeline: &'a Pipeline,
+) -> impl Iterator<Item = &'a DataLocation> {
     let has_rows = |sink: &&SinkNode| {
         let mut outputs = run.outputs.iter();
         outputs.any(|output| output.name == sink.name && output.rows > 0)
     };
     let sinks = pipeline.sinks.iter().filter(has_rows);
-    let mut locations = sinks.map(|sink| written(&sink.location)).peekable();
-
-    locations.peek().is_some()
-        && locations.all(|it| is_missing(&it, options) && !is_unreadable(&it, options))
+    sinks.map(|sink| &sink.location)
 }
 
-/// Whether two runs have processed the same inputs with the same code and the same keys.
-fn is_same_batch(left: &RunRecord, right: &RunRecord) -> bool {
-    left.batch.is_some() && left.batch == right.batch && !has_rotated_key(left, right)
+fn is_deleted(location: &DataLocation, options: &RunOptions) -> bool {
+    is_missing(location, options) && !is_unreadable(location, options)
+}
+
+/// Whether a run of the target environment wrote rows, and all outputs with rows are gone.
+fn has_lost_all_outputs(run: &RunRecord, pipeline: &Pipeline, options: &RunOptions) -> bool {
+    let mut outputs = outputs_with_rows(run, pipeline).peekable();
+    outputs.peek().is_some()
+        && outputs.all(|location| is_deleted(&options.connectors.written(location), options))
+}
+
+fn has_same_batch_and_keys(left: &RunRecord, right: &RunRecord) -> bool {
+    left.batch.is_some() && left.batch == right.batch && !have_different_keys(left, right)
 }
 
 /// Whether the target's `current` run has newer rows than `candidate`, from the same version of the

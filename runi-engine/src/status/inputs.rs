@@ -945,7 +945,7 @@ pub(crate) fn key_version(pipeline: &Pipeline, options: &RunOptions) -> Fingerpr
 }
 
 /// Whether two runs have recorded different versions of a key for masks or encrypted files.
-pub(crate) fn has_rotated_key(left: &RunRecord, right: &RunRecord) -> bool {
+pub(crate) fn have_different_keys(left: &RunRecord, right: &RunRecord) -> bool {
     left.input_versions.iter().any(|(name, version)| {
         let other = right.input_versions.get(name);
         name.starts_with(KEY_INPUT) && other.is_some_and(|other| other != version)

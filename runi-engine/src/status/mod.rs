@@ -19,7 +19,7 @@ mod volatility;
 pub use datasets::{DatasetSummary, IntervalSpan};
 pub use history::RunHistory;
 pub(crate) use inputs::{
-    InputChange, InputVersions, has_rotated_key, key_version, loaded_partitions,
+    InputChange, InputVersions, have_different_keys, key_version, loaded_partitions,
 };
 pub(crate) use versions::{
     find_dataset_in, ignore_denial, is_missing, is_unreadable, locate_dataset,

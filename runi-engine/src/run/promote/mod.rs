@@ -10,13 +10,14 @@ pub(crate) use comparison::PromotedOutputs;
 pub(super) use key::SourceVersions;
 
 use super::build::written_schema;
-use super::datasets::{dataset_spec, load_dataset_for};
+use super::datasets::{Datasets, dataset_spec, load_dataset_for};
 use super::evidence::batch_evidence;
 use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times, unordered_rows};
 use crate::erase::last_logged_erasure;
 use crate::error::EngineError;
 use crate::labels::{StoredSources, check_sources};
+use crate::mask::keys::mask_keys;
 use crate::quarantine;
 use crate::status::{InputVersions, locate_dataset};
 use chrono::{DateTime, Utc};
@@ -25,7 +26,7 @@ use key::{PipelineSource, settings_version};
 use runi_io::StorageError;
 use runi_io::commit::PendingRunRecord;
 use runi_io::connector::{OutputRedirect, StateTarget, contract_of};
-use runi_io::dataset::{BatchEvidence, Fingerprint, InputFingerprint, RowIntegrity};
+use runi_io::dataset::{BatchEvidence, DatasetSpec, Fingerprint, InputFingerprint, RowIntegrity};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{RunLog, rfc3339};
 use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
@@ -91,7 +92,7 @@ impl Promotion<'_> {
     ///
     /// # Errors
     ///
-    /// If the state of a source cannot be read.
+    /// If a state cannot be read, or a run in the target could not write an output either.
     pub(crate) fn conflict(&self, options: &RunOptions) -> Result<Option<String>, EngineError> {
         let name = &self.pipeline.slug;
         let source_env = &self.redirect.environment;
@@ -132,6 +133,17 @@ impl Promotion<'_> {
             )));
         }
 
+        // After a key rotation, the same batch would bring back the rows that an erasure has removed.
+        let repeats_batch = self.current.is_some_and(|it| it.batch == self.run.batch);
+        if repeats_batch && self.is_edited_in_target(options)? {
+            return Ok(Some(format!(
+                "rows of `{name}` were erased or edited in `{target_env}`, and its run in \
+                 `{source_env}` has read the same input, so it would bring them back; correct the \
+                 input, and {remedy}"
+            )));
+        }
+
+        self.dataset_specs(options)?;
         Ok(self.emptied_sink(options)?.map(|sink| {
             format!(
                 "`{name}` wrote no rows to `{}`, and would delete all of them in `{target_env}`; \
@@ -237,14 +249,26 @@ impl Promotion<'_> {
         ))
     }
 
-    /// Explains that the outputs of the run no longer exist.
+    /// Explains that an output of the run no longer exists.
     pub(crate) fn describe_deletion(&self) -> String {
         let name = &self.pipeline.slug;
-        format!(
-            "`{name}` cannot be promoted, because its outputs in `{}` were deleted; run it again: {}",
-            self.redirect.environment,
-            self.rerun_command(name)
-        )
+        let remedy = match own_rows_dependency(&self.pipeline) {
+            Some(_) => self.run_in_target(),
+            None => format!("run it again: {}", self.rerun_command(name)),
+        };
+
+        let source_env = &self.redirect.environment;
+        format!("an output of `{name}` was deleted in `{source_env}`; {remedy}")
+    }
+
+    /// The spec with which a run in the target would write each sink. Fails where that run would, for
+    /// example because the stored rows were masked with another key.
+    fn dataset_specs(&self, options: &RunOptions) -> Result<Vec<DatasetSpec>, EngineError> {
+        let keys = mask_keys(&self.pipeline, &options.secrets, &options.root)?;
+        let datasets = Datasets::reconcile_sinks(&self.pipeline, options, &keys)?;
+
+        let sinks = self.pipeline.sinks.iter();
+        Ok(sinks.map(|sink| datasets.spec(sink, &keys)).collect())
     }
 
     /// The first sink that would lose all of its rows in the target, which a run there rejects.
@@ -370,13 +394,12 @@ impl Promotion<'_> {
 
         let started = Utc::now();
         let run_id = uuid::Uuid::now_v7().to_string();
-        let copy = |sink: &SinkNode| Ok((sink.name.clone(), self.copy(sink, &run_id, options)?));
-        let outputs = self
-            .pipeline
-            .sinks
-            .iter()
-            .map(copy)
-            .collect::<Result<Vec<_>, EngineError>>()?;
+        let mut outputs = Vec::new();
+        for (sink, dataset) in self.pipeline.sinks.iter().zip(self.dataset_specs(options)?) {
+            let staged = self.copy(sink, dataset, &run_id, options)?;
+            outputs.push((sink.name.clone(), staged));
+        }
+
         Ok(StagedPromotion {
             started,
             run_id,
@@ -511,6 +534,7 @@ impl Promotion<'_> {
     fn copy(
         &self,
         sink: &SinkNode,
+        dataset: DatasetSpec,
         run_id: &str,
         options: &RunOptions,
     ) -> Result<BoxedStagedOutput, EngineError> {
@@ -543,8 +567,8 @@ impl Promotion<'_> {
             EngineError::sink(&sink.name, why)
         };
 
-        // The run has written a valid output.
-        let read_error = |error: StorageError| match error {
+        // The run has written a valid output, so an invalid one must have changed.
+        let changed_if_invalid = |error: StorageError| match error {
             StorageError::BadInput { .. } | StorageError::BadShape { .. } => changed(),
             error => error.into(),
         };
@@ -552,9 +576,9 @@ impl Promotion<'_> {
         let connector = options.connectors.get(&location)?;
         let source = connector
             .read(&written, &ReadOptions::default())
-            .map_err(read_error)?;
+            .map_err(changed_if_invalid)?;
         let spec = SinkSpec {
-            dataset: dataset_spec(&self.pipeline, sink, options),
+            dataset,
             ..SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
         }
         .with_query_engine(Arc::new(DataFusionSinkQueries));
@@ -562,8 +586,8 @@ impl Promotion<'_> {
         let mut target = unordered_rows::wrap_copy(&self.pipeline, sink, &spec, target);
 
         let mut rows = 0;
-        while let Some(mut piece) = source.reader.next().map_err(read_error)? {
-            while let Some(decoded) = piece.next_batch().map_err(read_error)? {
+        while let Some(mut piece) = source.reader.next().map_err(changed_if_invalid)? {
+            while let Some(decoded) = piece.next_batch().map_err(changed_if_invalid)? {
                 if options.interrupt.load(Relaxed) {
                     return Err(EngineError::Interrupted);
                 }
@@ -575,7 +599,7 @@ impl Promotion<'_> {
             }
         }
 
-        let files = source.reader.finish().map_err(read_error)?;
+        let files = source.reader.finish().map_err(changed_if_invalid)?;
         let mut outputs = self.run.outputs.iter();
         let Some(recorded) = outputs.find(|output| output.name == sink.name) else {
             return Err(changed());
