@@ -847,6 +847,22 @@ async fn load_newest(
     }
 }
 
+/// Goes back to the version that the run has first opened, if there has been a commit since.
+async fn pinned_version(
+    table: DeltaTable,
+    spec: &SourceSpec<'_>,
+) -> Result<DeltaTable, DeltaTableError> {
+    let state = table.snapshot()?;
+    let pinned = spec.pinned_version(state.metadata().id(), state.version());
+    let pinned = pinned.map_err(wrapped)?;
+    if pinned == state.version() {
+        return Ok(table);
+    }
+
+    let earlier = earlier_version(&table, pinned).await?;
+    earlier.ok_or_else(|| wrapped(UnavailableVersion::NotInLog))
+}
+
 /// Reads the log of a table, and returns `None` if there is none. After a checkpoint, the log only has
 /// the later changes.
 async fn read_log(
@@ -862,6 +878,7 @@ async fn read_log(
         Some(as_of) => selected_version(&table, as_of).await?,
         None => table,
     };
+    let table = pinned_version(table, spec).await?;
 
     let state = table.snapshot()?;
     let config = state.snapshot().table_configuration();

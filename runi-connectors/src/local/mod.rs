@@ -118,11 +118,7 @@ impl Source for LocalConnector {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        let files = match spec.read_before.and_then(|it| it.take_listing(spec)) {
-            Some(files) => files,
-            None => list_files(spec)?,
-        };
-        open_files(spec, files, options)
+        open_files(spec, spec.pinned_files(|| list_files(spec))?, options)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {

@@ -106,7 +106,8 @@ impl Source for ObjectStoreConnector {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        open_files(spec, read::list(&self.stores, spec)?, options)
+        let files = spec.pinned_files(|| read::list(&self.stores, spec))?;
+        open_files(spec, files, options)
     }
 
     fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {

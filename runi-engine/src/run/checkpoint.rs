@@ -658,6 +658,15 @@ impl ResumePoint {
         self.id != NO_CHECKPOINT
     }
 
+    /// Whether the run only continues its checkpoint. Any other one takes a file that it does not
+    /// find for lost, so it has to list its sources after it has read the checkpoint.
+    pub(super) fn only_adds_files(&self) -> bool {
+        self.has_checkpoint()
+            && self.ahead.is_empty()
+            && self.reread.is_none()
+            && !self.accepts_gaps
+    }
+
     /// Computes the checkpoint update for a successful run, and adds its cursors and notices to
     /// `record`. `has_rows` is whether any sink received a row.
     ///

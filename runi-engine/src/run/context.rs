@@ -15,7 +15,7 @@ use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
 use runi_io::dataset::{InputFingerprint, Resolution};
 use runi_io::redaction::SourcePrivacy;
-use runi_io::source::{ReadBefore, SourceDemand};
+use runi_io::source::{ReadBefore, SourceDemand, SourcePins};
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
@@ -41,6 +41,7 @@ pub(crate) struct RunContext {
     pub(crate) start: Option<ResumePoint>,
     /// The stream batch that this run executes, if any.
     pub(crate) stream: Option<Arc<StreamBatch>>,
+    pub(crate) pins: SourcePins,
     /// On an executor, what the driver has found out about each source, by name. It takes the place
     /// of `datasets` and `start`.
     pub(super) driver_sources: BTreeMap<String, SourceRecipe>,

@@ -119,6 +119,7 @@ impl Execution {
             root,
             read_before,
             snapshot: driver_source.and_then(|source| source.snapshot.as_ref()),
+            pins: Some(&self.context.pins),
             demand,
             hashes_content,
             skips_dangling_links: source.skips_dangling_links(),

@@ -32,6 +32,7 @@ mod key_versions;
 mod keys_first;
 mod later_files;
 mod layout;
+mod listings;
 mod meter;
 mod open;
 mod ordered_feeds;
@@ -113,7 +114,7 @@ use runi_io::dataset::Resolution;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::RunLog;
 use runi_io::secret::SecretOrigins;
-use runi_io::source::{OpenSource, ReadOptions, SourceDemand, contract_schema};
+use runi_io::source::{OpenSource, ReadOptions, SourceDemand, SourcePins, contract_schema};
 use runi_io::{StorageError, UnfinishedCommit, alerts};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::ScenarioGraph;
@@ -499,7 +500,7 @@ impl RunStart {
     fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
-        mut input_versions: Option<InputVersions>,
+        input_versions: Option<InputVersions>,
         stream: Option<Arc<StreamBatch>>,
         retry: &RetryPlan,
         clock: RunClock,
@@ -519,10 +520,6 @@ impl RunStart {
                 let mut checkpoint =
                     ResumePoint::find(pipeline, options, &datasets, retry.partial_batch())?;
                 if let Some(start) = &mut checkpoint {
-                    if let Some(versions) = &mut input_versions {
-                        start.read.set_listings(versions.take_listings());
-                    }
-
                     let redeliveries = &retry.redeliveries;
                     start.check_sources(
                         pipeline,
@@ -546,6 +543,21 @@ impl RunStart {
         })
     }
 
+    /// See [`listings::pin_incremental_sources`].
+    fn pin_files(
+        &mut self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+    ) -> Result<SourcePins, StorageError> {
+        let Some(start) = &self.checkpoint else {
+            return Ok(SourcePins::default());
+        };
+
+        let observed = self.input_versions.as_mut();
+        let observed = observed.map(InputVersions::take_listings);
+        listings::pin_incremental_sources(pipeline, options, start, observed.unwrap_or_default())
+    }
+
     /// Records how the stored state differs from the scenario.
     fn report(&self, record: &mut RunRecord) {
         let reread = match &self.stream {
@@ -565,7 +577,7 @@ impl RunStart {
 fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
-    start: RunStart,
+    mut start: RunStart,
     clock: RunClock,
     details: &mut RunDetails,
     record: &mut RunRecord,
@@ -579,6 +591,7 @@ fn attempt(
     let connectors = options.connectors.for_run(sources);
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
+    let pins = start.pin_files(pipeline, options)?;
     let resumed = start.checkpoint.as_ref();
     let scopes = demand::scopes(pipeline, &evaluation, resumed, !options.pushdown);
 
@@ -602,6 +615,7 @@ fn attempt(
         input_versions: OnceLock::new(),
         start: start.checkpoint,
         stream: start.stream,
+        pins,
         driver_sources: BTreeMap::new(),
         is_distributed: pool.is_some(),
         output_locks: options.output_locks.clone(),

@@ -68,6 +68,7 @@ fn open_batch_sources(
             root: &context.root,
             read_before: context.read_before(source),
             snapshot: None,
+            pins: Some(&context.pins),
             demand: demands.get(&node.id),
             hashes_content: context.hashes_inputs,
             skips_dangling_links: source.skips_dangling_links(),

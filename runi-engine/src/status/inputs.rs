@@ -114,7 +114,7 @@ pub(crate) struct InputVersions {
     /// The datasets whose states the versions were taken from.
     datasets: Arc<Vec<ObservedDataset>>,
     /// See [`InputVersions::take_listings`].
-    listings: Arc<Vec<FileListing>>,
+    listings: Arc<BTreeMap<String, FileListing>>,
 }
 
 /// The known versions of one source.
@@ -190,9 +190,9 @@ impl InputVersions {
         std::thread::sleep(racy_for.unwrap_or_default());
     }
 
-    /// The files behind the versions of the `since=last` sources that no scenario writes. Listing
-    /// them is most of the work of an incremental run, so it only does so once.
-    pub(crate) fn take_listings(&mut self) -> Vec<FileListing> {
+    /// The files behind the versions of the `since=last` sources that no scenario writes. A run
+    /// reuses them, because listing a large directory takes longer than loading one new file.
+    pub(crate) fn take_listings(&mut self) -> BTreeMap<String, FileListing> {
         Arc::unwrap_or_clone(std::mem::take(&mut self.listings))
     }
 
@@ -520,8 +520,8 @@ impl<'a> ScenarioInputs<'a> {
             listing,
         } = observe(location, has_interval, options);
         // The run may still complete an upstream commit, which would change the files.
-        if source.only_new && !is_written {
-            Arc::make_mut(&mut self.common.listings).extend(listing);
+        if let Some(listing) = listing.filter(|_| source.only_new && !is_written) {
+            Arc::make_mut(&mut self.common.listings).insert(node.name.clone(), listing);
         }
 
         let dataset = ignore_denial(dataset, location, is_written);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
-use runi_model::ir::{Compression, DataLocation, FileOptions, ValueNotation};
+use runi_model::ir::{Compression, FileOptions, ValueNotation};
 use runi_model::lock;
 use std::fmt::{self, Debug};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -122,15 +122,6 @@ pub struct DataFile {
     blob: Arc<dyn Blob>,
     /// See [`DataFile::hashed_while_read`].
     hasher: Option<Arc<ReadHasher>>,
-}
-
-/// The files of a source at one point in time.
-#[derive(Debug, Clone)]
-pub struct FileListing {
-    /// Where they were found, after any redirect.
-    pub location: DataLocation,
-    /// Sorted by path.
-    pub files: Vec<DataFile>,
 }
 
 /// The size of the reads that complete the hash of a file, in bytes.

@@ -22,6 +22,7 @@ mod file;
 pub mod local;
 mod log;
 mod names;
+mod pins;
 mod read_before;
 mod read_hasher;
 mod splits;
@@ -37,11 +38,12 @@ pub use delta_guard::{DELTA_LOG, reject_delta_files, reject_metadata_files};
 pub use demand::SourceDemand;
 pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
 pub use file::{
-    Blob, BlobReader, DataFile, FileListing, FileReadOptions, LineConverter, LineReader, OpenFile,
-    ReadAt, ReadDecompressed,
+    Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
+    ReadDecompressed,
 };
 pub use log::{LogConnection, LogSource, PartitionOffsets, RecordStamp};
 pub use names::NameIndex;
+pub use pins::{FileListing, SourcePins};
 pub use read_before::{
     FileStamp, LaterFiles, OldPrefix, OrderedSinks, RankingFields, ReadBefore, ReadFiles,
     RewritePolicy, TableVersion, add_files, content_digest, still_has,
@@ -137,6 +139,8 @@ pub struct SourceSpec<'a> {
     /// Set on an executor: the source must consist of exactly these files, whatever has been added
     /// since the driver opened it. It takes the place of `read_before`.
     pub snapshot: Option<&'a SourceSnapshot>,
+    /// See [`SourceSpec::pinned_files`] and [`SourceSpec::pinned_version`]. `None` outside of a run.
+    pub pins: Option<&'a SourcePins>,
     /// What the scenario uses. `None` means everything.
     pub demand: Option<&'a SourceDemand>,
     /// Whether [`InputFile::digest`] must be the hash of the content, even if that means reading
@@ -171,6 +175,7 @@ impl<'a> SourceSpec<'a> {
             root,
             read_before: None,
             snapshot: None,
+            pins: None,
             demand: None,
             hashes_content: true,
             skips_dangling_links: false,

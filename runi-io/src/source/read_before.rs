@@ -5,7 +5,7 @@ use super::copies::{
     CandidateFile, Decompress, DeliveredContent, FileContent, FileHead, Original, ReplacedHead,
     StoredHead, find_copies,
 };
-use super::file::{DataFile, FileListing};
+use super::file::DataFile;
 use crate::dataset::Fingerprint;
 use crate::digests::digest;
 use crate::error::{ErrorCategory, StorageError};
@@ -267,8 +267,6 @@ pub struct ReadBefore {
     skipped: Mutex<BTreeMap<Arc<str>, String>>,
     /// See [`ReadBefore::is_feed`].
     feeds: Mutex<BTreeSet<String>>,
-    /// See [`ReadBefore::take_listing`].
-    listings: Mutex<Vec<FileListing>>,
 }
 
 /// The result of comparing a file with the other files of a source.
@@ -433,27 +431,14 @@ impl ReadBefore {
         }
     }
 
-    /// Provides the files that were listed just before this run, for [`Self::take_listing`].
-    pub fn set_listings(&mut self, listings: Vec<FileListing>) {
-        self.listings = Mutex::new(listings);
-    }
-
-    /// The files of a source as they were listed just before this run, which saves a second listing.
-    /// `None` if there is no such listing, or a file that the run has to inspect has changed since.
-    ///
-    /// The other files keep their stamps, so the next run notices any later change to them.
-    pub fn take_listing(&self, spec: &SourceSpec<'_>) -> Option<Vec<DataFile>> {
-        let mut listings = lock(&self.listings);
-        let index = listings.iter().position(|it| it.location == *spec.location);
-        let FileListing { files, .. } = listings.swap_remove(index?);
-        drop(listings);
-
-        let is_usable = |file: &DataFile| {
+    /// Whether the `files` that are new or changed are still as they were listed. The others keep
+    /// their stamps, so the next run notices any later change to them.
+    pub fn is_listing_current(&self, source: &str, files: &[DataFile]) -> bool {
+        files.par_iter().all(|file| {
             let stamp = self.files.get(&*file.name);
             stamp.is_some_and(|stamp| matches_stamp(file, stamp))
-                || file.check_unchanged(spec.name).is_ok()
-        };
-        files.par_iter().all(is_usable).then_some(files)
+                || file.check_unchanged(source).is_ok()
+        })
     }
 
     /// Filters out the files that an earlier run has read in their current state, except for the
@@ -997,6 +982,11 @@ impl ReadBefore {
         let originals = self.possible_originals(spec, files, &candidates);
         candidates.extend(read_candidates(spec, originals, decompress)?);
         let copies = find_copies(spec, &candidates, self.delivered_contents(spec), decompress)?;
+
+        // After a rotation, the path of an original has other content, which would hide its copies.
+        for original in candidates.iter().skip(changed_count) {
+            original.file.check_unchanged(spec.name)?;
+        }
 
         let skips = policy == CopyPolicy::Skip;
         for CandidateFile {

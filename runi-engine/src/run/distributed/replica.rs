@@ -154,6 +154,7 @@ impl Host {
             input_versions: OnceLock::new(),
             start: None,
             stream: None,
+            pins: Default::default(),
             driver_sources: std::mem::take(&mut recipe.sources),
             output_locks: Default::default(),
             scopes: demand::scopes(pipeline, &evaluation, None, !recipe.pushdown),

@@ -35,6 +35,7 @@ fn context() -> RunContext {
         slices: BTreeMap::new(),
         start: None,
         stream: None,
+        pins: Default::default(),
         driver_sources: BTreeMap::new(),
         is_distributed: false,
         output_locks: Default::default(),

@@ -37,6 +37,7 @@ mod selection;
 mod since;
 #[cfg(unix)]
 mod slices;
+mod source_races;
 mod source_scope;
 mod spans;
 pub(crate) mod support;
