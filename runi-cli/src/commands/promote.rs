@@ -140,6 +140,7 @@ pub(super) fn exec(
     };
 
     match (promotions.is_empty(), args.yes) {
+        (true, _) if !plan.deleted().is_empty() => shell.note("there is nothing else to publish"),
         (true, _) => shell.note(&format!(
             "`{}` has no outputs that `{to}` lacks",
             source.environment

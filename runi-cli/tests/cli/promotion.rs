@@ -514,7 +514,7 @@ fn a_key_rotation_does_not_bring_back_an_erased_row() {
 
     let rejected = with_key(&space, "b", &PROMOTE).exits(1);
 
-    rejected.stderr_has(&["rows of `load` were erased or edited in `prod`"]);
+    rejected.stderr_has(&["rows of `load` may have been erased or edited in `prod`"]);
     assert_eq!(space.text("prod/out/sales.csv"), "id,name,amount\n");
 }
 
@@ -566,15 +566,18 @@ fn a_deleted_output_stops_the_promotion_of_a_selected_scenario() {
 }
 
 #[test]
-fn a_run_is_left_out_if_one_of_its_outputs_was_deleted() {
+fn a_run_is_only_left_out_if_all_of_its_outputs_were_deleted() {
     let second_sink = "  @sink(type=csv, path=\"out/b.csv\", contract=Sale)\n";
     let space = layered(&(copy("load", "in/sales.csv", "out/a.csv") + second_sink));
     space.runi(&["run", "--env", "alice"]).exits(0);
     std::fs::remove_file(space.path("dev/alice/out/b.csv")).unwrap();
 
+    let rejected = space.runi(&["promote", "--env", "alice"]).exits(1);
+    rejected.stderr_has(&["an output of `load` was deleted in `alice`"]);
+
+    std::fs::remove_file(space.path("dev/alice/out/a.csv")).unwrap();
     let as_json = [&PROMOTE[..], &["--format", "json"]].concat();
     let report = space.runi(&as_json).exits(0).json();
-
     assert_eq!(report["deleted"], serde_json::json!(["load"]));
     assert!(!space.exists("prod/out"));
 }

@@ -82,10 +82,12 @@ impl<'a> PromotionPlan<'a> {
     ) -> Result<Self, PromotionError> {
         request.check_keys()?;
 
-        let (deleted, candidates): (Vec<_>, Vec<_>) = request
-            .candidates(options)
-            .into_iter()
-            .partition(|it| request.has_deleted_output(&it.promotion, options));
+        let is_discarded = |Candidate { promotion, .. }: &Candidate<'_>| {
+            let outputs = outputs_with_rows(promotion.run, &promotion.pipeline);
+            are_all_deleted(outputs.map(|it| request.source.of(it)), options)
+        };
+        let candidates = request.candidates(options).into_iter();
+        let (deleted, candidates): (Vec<_>, Vec<_>) = candidates.partition(is_discarded);
 
         // The last interval stands for its scenario.
         let deleted = deleted.into_iter().filter(|it| it.is_needed);
@@ -107,6 +109,11 @@ impl<'a> PromotionPlan<'a> {
             stale_inputs: request.stale_inputs,
         };
         for promotion in &plan.promotions {
+            if request.has_deleted_output(promotion, options) {
+                conflicts.push(promotion.describe_deletion());
+                continue;
+            }
+
             let is_strict = plan.stale_inputs == StaleInputs::Reject;
             let unverifiable = || promotion.unverifiable_output().filter(|_| is_strict);
             conflicts.extend(promotion.conflict(options)?.or_else(unverifiable));
@@ -134,7 +141,7 @@ impl<'a> PromotionPlan<'a> {
         &self.promotions
     }
 
-    /// The slugs of the scenarios with a run that is left out, because one of its outputs was deleted.
+    /// The slugs of the scenarios with a run that is left out, because all of its outputs were deleted.
     #[must_use]
     pub fn deleted(&self) -> &BTreeSet<String> {
         &self.deleted
@@ -257,8 +264,10 @@ impl<'a> PromotionRequest<'a> {
             let Some(run) = last_run_in(&self.source.environment) else {
                 continue;
             };
-            let current = last_run_in(&pipeline.environment)
-                .filter(|current| !has_lost_all_outputs(current, &pipeline, options));
+            let current = last_run_in(&pipeline.environment).filter(|current| {
+                let outputs = outputs_with_rows(current, &pipeline);
+                !are_all_deleted(outputs.map(|it| options.connectors.written(it)), options)
+            });
 
             let has_same_batch = current.is_some_and(|it| has_same_batch_and_keys(it, run));
             if !has_same_batch && current.is_some_and(|current| supersedes(current, run)) {
@@ -353,11 +362,10 @@ fn is_deleted(location: &DataLocation, options: &RunOptions) -> bool {
     is_missing(location, options) && !is_unreadable(location, options)
 }
 
-/// Whether a run of the target environment wrote rows, and all outputs with rows are gone.
-fn has_lost_all_outputs(run: &RunRecord, pipeline: &Pipeline, options: &RunOptions) -> bool {
-    let mut outputs = outputs_with_rows(run, pipeline).peekable();
-    outputs.peek().is_some()
-        && outputs.all(|location| is_deleted(&options.connectors.written(location), options))
+/// Whether there are `outputs`, and all of them are gone.
+fn are_all_deleted(outputs: impl Iterator<Item = DataLocation>, options: &RunOptions) -> bool {
+    let mut outputs = outputs.peekable();
+    outputs.peek().is_some() && outputs.all(|location| is_deleted(&location, options))
 }
 
 fn has_same_batch_and_keys(left: &RunRecord, right: &RunRecord) -> bool {

@@ -137,9 +137,10 @@ impl Promotion<'_> {
         let repeats_batch = self.current.is_some_and(|it| it.batch == self.run.batch);
         if repeats_batch && self.is_edited_in_target(options)? {
             return Ok(Some(format!(
-                "rows of `{name}` were erased or edited in `{target_env}`, and its run in \
-                 `{source_env}` has read the same input, so it would bring them back; correct the \
-                 input, and {remedy}"
+                "rows of `{name}` may have been erased or edited in `{target_env}`, and its run in \
+                 `{source_env}` has read the same input, so it could bring them back; correct the \
+                 input and {remedy}, or {}",
+                self.run_in_target()
             )));
         }
 
