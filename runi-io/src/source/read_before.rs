@@ -1163,6 +1163,8 @@ impl ReadBefore {
             let has_gap = head.is_none_or(|head| head.has_gap);
             Ok(Content::Grown { records, has_gap })
         } else {
+            // A file that has grown since its listing only looks rewritten.
+            file.check_unchanged(spec.name)?;
             self.apply_rewrite_policy(spec, file)
         }
     }

@@ -197,6 +197,37 @@ fn overlapping_sources_both_read_the_rows_that_arrive() {
 }
 
 #[test]
+fn a_recent_file_that_grows_is_not_taken_for_a_rewritten_one() {
+    let setup = || {
+        let fixture = workspace(
+            ITEM,
+            r#"
+Scenario: Load
+  @source(type=csv, path="in", contract=Item, since=last) as items
+  @sink(type=delta, path="out/items", mode=append)
+"#,
+        );
+        fixture.write("in/a.csv", "id\n1\n");
+        fixture.run(1);
+        // The timestamp no longer proves that the file is unchanged.
+        fixture.write("in/a.csv", "id\n1\n");
+        fixture
+    };
+
+    race(
+        setup,
+        |fixture| fixture.write("in/a.csv", "id\n1\n2\n"),
+        |fixture, outcome| {
+            let error = outcome.error;
+            assert!(error.iter().all(|it| it.code() == "E0813"), "{error:?}");
+
+            fixture.run(1);
+            assert_eq!(ids(fixture, "out/items"), [1, 2]);
+        },
+    );
+}
+
+#[test]
 fn a_copy_is_recognized_although_its_original_is_rotated() {
     let setup = || {
         let fixture = workspace(
