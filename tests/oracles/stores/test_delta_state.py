@@ -140,8 +140,9 @@ def test_a_shared_first_record_compares_a_limited_number_of_objects(runi, s3, tm
         workspace.run("run")
 
     # Each recent object is hashed once, because the store's clock may be skewed.
+    # An original is also read for the comparison, and then checked for a concurrent change.
     old = [reads[f"/bucket/landing/{number}.csv"] for number in range(1, 41)]
-    assert Counter(old) == {1: 24, 2: 16}
+    assert Counter(old) == {1: 24, 3: 16}
     assert ids("s3://bucket/small", s3.reader) == [0] * 41 + list(range(1, 42))
 
 
