@@ -83,6 +83,26 @@ pub(crate) fn stored_columns(
         return Ok(Vec::new());
     }
 
+    let layouts = find_layouts(location, Lookup::StateOnly, options)?.into_iter();
+    Ok(layouts.flat_map(|layout| layout.columns).collect())
+}
+
+/// The layouts of the rows that a sink's dataset has. Empty if it has none, or its state is lost.
+///
+/// # Errors
+/// If the state cannot be read.
+pub(crate) fn stored_layouts(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Vec<DatasetLayout>, EngineError> {
+    find_layouts(location, Lookup::ExistingRows, options)
+}
+
+fn find_layouts(
+    location: &DataLocation,
+    lookup: Lookup,
+    options: &RunOptions,
+) -> Result<Vec<DatasetLayout>, EngineError> {
     let search = RowSearch {
         location,
         datasets: &[],
@@ -91,12 +111,12 @@ pub(crate) fn stored_columns(
         is_previous_output: false,
         options,
     };
-    let mut found = search.find(Lookup::StateOnly)?;
+    let mut found = search.find(lookup)?;
     // A lost state must not stand in the way of an erasure.
     found.lost = None;
     found.sensitive_table = None;
     let rows = found.rows_or_denial(location)?.into_iter();
-    Ok(rows.flat_map(|rows| rows.layout.columns).collect())
+    Ok(rows.map(|rows| rows.layout).collect())
 }
 
 /// What the states of their datasets say about the sources of a scenario.
@@ -109,6 +129,9 @@ pub(crate) struct StoredSources {
     pub(crate) loads: Vec<LoadRecord>,
     /// See [`DatasetSpec::upstream_code`](runi_io::dataset::DatasetSpec::upstream_code).
     pub(crate) upstream_code: BTreeSet<Fingerprint>,
+    /// The [hash keys](DatasetLayout::hash_keys) of the sources in the scenario's own herd. An
+    /// erasure cannot access the keys of other herds and workspaces.
+    pub(crate) hash_keys: BTreeSet<Fingerprint>,
     /// By source.
     pub(crate) states: BTreeMap<String, Vec<DatasetState>>,
     /// By source.
@@ -158,6 +181,14 @@ pub(crate) fn check_sources(
         sources.labeled_columns.insert(node.name.clone(), names);
         if let Some(record) = found.iter().find_map(|rows| rows.validation.clone()) {
             sources.validations.insert(node.name.clone(), record);
+        }
+        let mut owners = found
+            .iter()
+            .flat_map(|rows| &rows.state)
+            .map(|it| &it.owner);
+        if owners.all(|owner| owner.workspace == options.project && owner.herd == pipeline.herd) {
+            let keys = found.iter().flat_map(|rows| rows.layout.hash_keys());
+            sources.hash_keys.extend(keys);
         }
         let states = found.iter_mut().filter_map(|rows| rows.state.take());
         sources.states.insert(node.name.clone(), states.collect());

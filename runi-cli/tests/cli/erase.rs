@@ -1169,3 +1169,155 @@ Scenario: Daily
         .exits(1)
         .stderr_has(&["E0841", "rows were erased"]);
 }
+
+const HASHED_PEOPLE: &str = r#"Feature: Shop
+
+Scenario: Hash
+  @source(type=csv, path="in/people.csv", contract=Person) as people
+  @sink(type=csv, path="out/people.csv", contract=HashedPerson)
+"#;
+
+/// Hashes names with the key in the environment variable `KEY`, and has no outputs yet.
+fn people_with_hashes(feature: &str) -> Space {
+    let space = Space::empty();
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"shop\"\n\n[env.prod]\n\
+         secrets = { \"secret://workspace/mask-key\" = { env = \"KEY\" } }\n\n\
+         [env.alice]\nbase = \"prod\"\noutputs = \"dev/alice\"\n",
+    );
+
+    let contract = |name: &str, rules: &str| {
+        format!(
+            "Contract: {name}\n  @version(1.0.0)\n  @owner(shop)\n\n  name  string  {rules}\n\n"
+        )
+    };
+    let contracts = [
+        contract("Person", "@pii(name)"),
+        contract("HashedPerson", "@pii(name) @mask(hash)"),
+        contract("Pseudonym", "@required"),
+    ];
+    space.write("contracts/shop.contract", contracts.concat());
+    space.write("features/shop.dsl", feature);
+    space.write("in/people.csv", "name\nAda\nBob\n");
+    space
+}
+
+fn with_key(space: &Space, digit: &str, args: &[&str]) -> CommandResult {
+    let mut command = space.command(args);
+    command.env("RUNI_ENV", "prod").env("KEY", digit.repeat(64));
+    CommandResult::new(command.output().unwrap(), args)
+}
+
+/// Removes Ada from the source, and erases her with a key.
+fn erase_ada(space: &Space, digit: &str) -> CommandResult {
+    space.write("in/people.csv", "name\nBob\n");
+    let args = [
+        "privacy",
+        "erase",
+        "Person.name=Ada",
+        "--yes",
+        "--format",
+        "json",
+    ];
+    with_key(space, digit, &args)
+}
+
+#[track_caller]
+fn assert_unmatchable(erasure: CommandResult, path: &str) {
+    let problems = location(&erasure.exits(1), path)["problems"].to_string();
+    assert!(problems.contains("another mask key or mask"), "{problems}");
+}
+
+#[test]
+fn hashes_of_a_rotated_key_are_reported_and_erased_with_that_key() {
+    let space = people_with_hashes(HASHED_PEOPLE);
+    with_key(&space, "a", &["run"]).exits(0);
+
+    assert_unmatchable(erase_ada(&space, "b"), "out/people.csv");
+    assert_eq!(space.table("out/people.csv").len(), 2);
+
+    erase_ada(&space, "a").exits(0);
+    assert_eq!(space.table("out/people.csv").len(), 1);
+
+    // The rewritten file still has Bob's hash.
+    assert_unmatchable(erase_ada(&space, "b"), "out/people.csv");
+    with_key(&space, "b", &["run"]).exits(0);
+    erase_ada(&space, "b").exits(0);
+}
+
+#[test]
+fn hashes_of_an_earlier_mask_or_category_are_reported() {
+    for (old, new) in [("hash", "tokenise"), ("@pii(name)", "@pii(other)")] {
+        let space = people_with_hashes(HASHED_PEOPLE);
+        with_key(&space, "a", &["run"]).exits(0);
+
+        let contracts = space.text("contracts/shop.contract");
+        space.write("contracts/shop.contract", contracts.replace(old, new));
+
+        assert_unmatchable(erase_ada(&space, "a"), "out/people.csv");
+    }
+}
+
+#[test]
+fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded() {
+    let sink = r#"type=delta, path="out/people", mode=append"#;
+    let feature = HASHED_PEOPLE.replace(r#"type=csv, path="out/people.csv""#, sink);
+    let space = people_with_hashes(&feature);
+    with_key(&space, "a", &["run"]).exits(0);
+    space.write("in/people.csv", "name\nAda\n");
+    with_key(&space, "b", &["run", "--adopt"]).exits(0);
+
+    assert_unmatchable(erase_ada(&space, "b"), "out/people");
+    assert_eq!(space.table("out/people").len(), 2);
+
+    with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
+    erase_ada(&space, "b").exits(0);
+}
+
+#[test]
+fn intervals_of_a_rotated_key_are_reported_until_the_last_is_reloaded() {
+    let feature = HASHED_PEOPLE
+        .replace("as people\n", "as people\n  @interval(day)\n")
+        .replace("out/people.csv", "out/${start}.csv");
+    let space = people_with_hashes(&feature);
+    let run = |digit: &str, day: &str, flags: &[&str]| {
+        let args = [&["run", "--start", day, "--end", day], flags].concat();
+        with_key(&space, digit, &args).exits(0);
+    };
+    run("a", "2026-01-01", &[]);
+    run("a", "2026-01-02", &[]);
+
+    run("b", "2026-01-02", &["--full-refresh", "--yes"]);
+    assert_unmatchable(erase_ada(&space, "b"), "out/*.csv");
+
+    run("b", "2026-01-01", &[]);
+    erase_ada(&space, "b").exits(0);
+}
+
+#[test]
+fn downstream_hashes_of_a_rotated_key_are_reported() {
+    let copy = r#"
+Scenario: Copy
+  @source(type=csv, path="out/people.csv", contract=Pseudonym) as hashed
+  @sink(type=csv, path="out/copy.csv", contract=Pseudonym)
+"#;
+    let run_in_prod: &[&[&str]] = &[&["run"]];
+    let promote: &[&[&str]] = &[
+        &["run", "--env", "alice"],
+        &["promote", "--env", "alice", "--yes"],
+    ];
+
+    for commands in [run_in_prod, promote] {
+        let space = people_with_hashes(&format!("{HASHED_PEOPLE}{copy}"));
+        for command in commands {
+            with_key(&space, "a", command).exits(0);
+        }
+
+        with_key(&space, "b", &["run", "hash"]).exits(0);
+        assert_unmatchable(erase_ada(&space, "b"), "out/copy.csv");
+
+        with_key(&space, "b", &["run"]).exits(0);
+        erase_ada(&space, "b").exits(0);
+    }
+}

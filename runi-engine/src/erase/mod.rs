@@ -4,7 +4,8 @@
 //! - `roles` and `targets` determine which columns identify the subject of a row.
 //! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
 //! - `stores` searches files and tables, and deletes rows.
-//! - `leftovers` finds outputs that can no longer be searched.
+//! - `leftovers` finds outputs that can no longer be searched, and `hash_keys` those whose hashes
+//!   the current keys cannot reproduce.
 //! - `report` lists what was deleted, and what could not be reached.
 //!
 //! The search runs to a fixpoint, until no target reveals another of the subject's keys. Only then
@@ -13,6 +14,7 @@
 
 mod datasets;
 mod flow;
+mod hash_keys;
 mod leftovers;
 mod matcher;
 mod report;
@@ -28,6 +30,7 @@ pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetR
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
+use hash_keys::CurrentKeys;
 use leftovers::leftover_outputs;
 use matcher::MatchObservations;
 use report::{ErasureStart, append_record};
@@ -355,8 +358,8 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
                 .to_owned(),
         ),
         is_hashed.then(|| {
-            "hashes and tokens that were made with an earlier `mask_key` or mask, \
-             or of another spelling"
+            "hashes and tokens of another spelling, or from an earlier `mask_key` or mask that \
+             the state of their dataset does not record"
                 .to_owned()
         }),
         (!goldens.is_empty()).then(|| {
@@ -679,13 +682,21 @@ impl Erasure<'_> {
 
         let mut status = ErasureStatus::Finished;
         let mut waits_for: Option<String> = None;
+        let keys = CurrentKeys::find(self.pipelines, self.options);
         for (target, search) in order {
-            let done = search.and_then(|(found, observations)| {
+            let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
-                self.remove(target, waits_for.as_deref())
+                self.remove(target, waits_for.as_deref())?;
+                keys.unmatchable_columns(target, &self.data_subject, self.options)
             });
-            let problem = match done {
-                Ok(()) => continue,
+            let problem = match unmatchable {
+                Ok(columns) if columns.is_empty() => continue,
+                Ok(columns) => format!(
+                    "some values of {} may have been hashed with another mask key or mask, and \
+                     cannot be matched; erase again with that key and mask, or remove the person \
+                     from the sources and reload this output with `--full-refresh`",
+                    quoted_list(&Vec::from_iter(columns))
+                ),
                 // The remaining targets are still described, but `remove` no longer changes them.
                 Err(EngineError::Interrupted) => {
                     status = ErasureStatus::Interrupted;

@@ -262,6 +262,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .map(|column| column.name().to_owned())
             .collect(),
         hash_key: None,
+        inherited_hash_keys: BTreeSet::new(),
     }
 }
 
@@ -507,10 +508,13 @@ impl Datasets {
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let mut datasets = self.clone();
-        for (source, columns) in check_sources(pipeline, options)?.labeled_columns {
+        let current = check_sources(pipeline, options)?;
+
+        for (source, columns) in current.labeled_columns {
             let known = datasets.sources.labeled_columns.entry(source).or_default();
             known.extend(columns);
         }
+        datasets.sources.hash_keys.extend(current.hash_keys);
         Ok(datasets)
     }
 
@@ -555,11 +559,12 @@ impl Datasets {
             return DatasetSpec::anonymous(sink.mode.clone());
         };
 
+        let mut layout = layout_with_keys(sink, keys);
+        layout.key.clone_from(&spec.layout.key);
+        layout.inherit_hash_keys(&self.sources.hash_keys);
+
         DatasetSpec {
-            layout: DatasetLayout {
-                key: spec.layout.key.clone(),
-                ..layout_with_keys(sink, keys)
-            },
+            layout,
             mode: sink.mode.clone(),
             load: spec.interval.map_or_else(LoadId::random, |_| spec.load),
             deletes: DeletePolicy {

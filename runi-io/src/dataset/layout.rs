@@ -25,6 +25,10 @@ pub struct DatasetLayout {
     /// if there are no such columns, or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_key: Option<Fingerprint>,
+    /// Identifies the other keys whose hashes and tokens the rows may contain: those of upstream
+    /// datasets, and those of rows that were kept during a key rotation.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub inherited_hash_keys: BTreeSet<Fingerprint>,
 }
 
 /// Which mask keys of a run were generated in its `.runi`, rather than provided by a user or a
@@ -70,7 +74,8 @@ impl StoredColumn {
 }
 
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
-/// than the new ones. Each has its own file or table, so no single commit can delete them all.
+/// than the new ones, or have hashes of another key. Each has its own file or table, so no single
+/// commit can delete them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelPendingIntervals {
     pub intervals: BTreeSet<Interval>,
@@ -153,6 +158,19 @@ impl DatasetLayout {
             (column.mask, column.mask_key) = (None, None);
         }
         layout
+    }
+
+    /// All keys whose hashes and tokens the rows may contain.
+    #[must_use]
+    pub fn hash_keys(&self) -> BTreeSet<Fingerprint> {
+        let inherited = self.inherited_hash_keys.iter().copied();
+        inherited.chain(self.hash_key).collect()
+    }
+
+    /// Records that the rows may also contain the hashes and tokens of these `keys`.
+    pub fn inherit_hash_keys(&mut self, keys: &BTreeSet<Fingerprint>) {
+        let others = keys.iter().filter(|key| self.hash_key != Some(**key));
+        self.inherited_hash_keys.extend(others);
     }
 
     /// The names of the columns whose values have labels.
@@ -397,6 +415,7 @@ impl DatasetLayout {
             .iter()
             .filter(|column| !written.contains(&column.name));
         merged.columns.extend(dropped.cloned());
+        merged.inherit_hash_keys(&self.hash_keys());
 
         if planned.key.is_empty() {
             merged.key.clone_from(&self.key);

@@ -5,6 +5,7 @@
 
 use super::batch::StagedOutputs;
 use crate::error::EngineError;
+use crate::labels::check_sources;
 use crate::mask::MaskKeys;
 use crate::quarantine::default_sink;
 use crate::run::RunOptions;
@@ -159,7 +160,12 @@ impl CheckpointFile {
             && stored.owner.scenario != spec.scenario;
 
         if sink.adds_files() {
-            let planned = layout_with_keys(sink, keys);
+            let mut planned = layout_with_keys(sink, keys);
+            // The run reports the errors of its sources later.
+            if let Ok(sources) = check_sources(pipeline, options) {
+                planned.inherit_hash_keys(&sources.hash_keys);
+            }
+
             if options.resolution == Resolution::Strict {
                 stored.layout.check_compatible(&planned).map_err(rejected)?;
             }
