@@ -4,6 +4,7 @@
 //! a run compares the state of each source with its contract, and a command that shows or copies
 //! values asks for the [`sensitive_columns`].
 
+use crate::erase::{ColumnSchemes, InheritedSchemes};
 use crate::error::EngineError;
 use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
@@ -83,23 +84,26 @@ pub(crate) fn stored_columns(
         return Ok(Vec::new());
     }
 
-    let layouts = find_layouts(location, Lookup::StateOnly, options)?.into_iter();
+    let layouts = find_layouts(location, false, Lookup::StateOnly, options)?.into_iter();
     Ok(layouts.flat_map(|layout| layout.columns).collect())
 }
 
-/// The layouts of the rows that a sink's dataset has. Empty if it has none, or its state is lost.
+/// The layouts of the rows that a dataset has. Empty if it has none, or its state is lost. If it
+/// `is_output`, only the copy of the current environment counts, and not that of its base.
 ///
 /// # Errors
 /// If the state cannot be read.
 pub(crate) fn stored_layouts(
     location: &DataLocation,
+    is_output: bool,
     options: &RunOptions,
 ) -> Result<Vec<DatasetLayout>, EngineError> {
-    find_layouts(location, Lookup::ExistingRows, options)
+    find_layouts(location, is_output, Lookup::ExistingRows, options)
 }
 
 fn find_layouts(
     location: &DataLocation,
+    is_previous_output: bool,
     lookup: Lookup,
     options: &RunOptions,
 ) -> Result<Vec<DatasetLayout>, EngineError> {
@@ -108,7 +112,7 @@ fn find_layouts(
         datasets: &[],
         sinks: &[],
         is_written: true,
-        is_previous_output: false,
+        is_previous_output,
         options,
     };
     let mut found = search.find(lookup)?;
@@ -129,15 +133,13 @@ pub(crate) struct StoredSources {
     pub(crate) loads: Vec<LoadRecord>,
     /// See [`DatasetSpec::upstream_code`](runi_io::dataset::DatasetSpec::upstream_code).
     pub(crate) upstream_code: BTreeSet<Fingerprint>,
-    /// The [hash keys](DatasetLayout::hash_keys) of the sources in the scenario's own herd. An
-    /// erasure cannot access the keys of other herds and workspaces.
-    pub(crate) hash_keys: BTreeSet<Fingerprint>,
     /// By source.
     pub(crate) states: BTreeMap<String, Vec<DatasetState>>,
     /// By source.
     pub(crate) validations: BTreeMap<String, ValidationRecord>,
     /// By source.
     pub(crate) incomplete_columns: BTreeMap<String, Vec<IncompleteColumn>>,
+    pub(crate) hash_schemes: InheritedSchemes,
 }
 
 /// A column that is null in the rows that a dataset had before it was added.
@@ -157,6 +159,7 @@ pub(crate) fn check_sources(
     options: &RunOptions,
 ) -> Result<StoredSources, EngineError> {
     let mut sources = StoredSources::default();
+    let mut schemes = BTreeMap::new();
     for (node, source) in pipeline.sources() {
         // A full refresh does not read the previous output.
         if source.previous && options.resolution == Resolution::FullRefresh {
@@ -176,19 +179,13 @@ pub(crate) fn check_sources(
             check.compare(&found)?;
         }
 
+        schemes.insert(node.id, check.hash_schemes(&found));
+
         let columns = found.iter().flat_map(StoredRows::labeled_columns);
         let names = columns.map(|(_, column)| column.name.clone()).collect();
         sources.labeled_columns.insert(node.name.clone(), names);
         if let Some(record) = found.iter().find_map(|rows| rows.validation.clone()) {
             sources.validations.insert(node.name.clone(), record);
-        }
-        let mut owners = found
-            .iter()
-            .flat_map(|rows| &rows.state)
-            .map(|it| &it.owner);
-        if owners.all(|owner| owner.workspace == options.project && owner.herd == pipeline.herd) {
-            let keys = found.iter().flat_map(|rows| rows.layout.hash_keys());
-            sources.hash_keys.extend(keys);
         }
         let states = found.iter_mut().filter_map(|rows| rows.state.take());
         sources.states.insert(node.name.clone(), states.collect());
@@ -204,6 +201,8 @@ pub(crate) fn check_sources(
             .loads
             .extend(found.into_iter().flat_map(|rows| rows.loads));
     }
+
+    sources.hash_schemes = InheritedSchemes::trace(pipeline, &schemes);
     Ok(sources)
 }
 
@@ -294,6 +293,37 @@ impl SourceCheck<'_> {
 
     fn contract(&self) -> Option<&Contract> {
         self.source.contract.as_ref().map(|bound| &bound.contract)
+    }
+
+    /// The hash schemes of the source's columns. Empty unless the workspace writes it, because an
+    /// erasure takes the values of any other source as they are.
+    fn hash_schemes(&self, found: &[StoredRows]) -> ColumnSchemes {
+        let mut schemes = ColumnSchemes::new();
+        if !self.source.previous && self.pipeline.sinks_read_by(self.node.id).next().is_none() {
+            return schemes;
+        }
+
+        for rows in found.iter().filter(|rows| rows.is_read) {
+            let matching = rows.matching(&self.source.location);
+            for (position, column) in rows.layout.columns.iter().enumerate() {
+                let stored = column.hash_schemes();
+                if stored.is_empty() {
+                    continue;
+                }
+
+                let names = match self.contract() {
+                    Some(contract) => {
+                        let fields = matching.fields(&column.name, Some(position), contract);
+                        fields.into_iter().map(|field| field.name.clone()).collect()
+                    }
+                    None => vec![column.name.clone()],
+                };
+                for name in names {
+                    schemes.entry(name).or_default().extend(&stored);
+                }
+            }
+        }
+        schemes
     }
 
     fn compare(&self, found: &[StoredRows]) -> Result<(), EngineError> {
@@ -497,6 +527,8 @@ struct StoredRows {
     /// The slug of a scenario that has written them.
     writer: String,
     kind: RowsKind,
+    /// `false` if the source is known to read only the outputs of other intervals.
+    is_read: bool,
     /// Only the rows with the current layout of a dataset have it.
     state: Option<DatasetState>,
     loads: Vec<LoadRecord>,
@@ -537,6 +569,7 @@ impl StoredRows {
             layout,
             writer: writer.to_owned(),
             kind,
+            is_read: true,
             state: None,
             loads: Vec::new(),
             code_versions: Vec::new(),
@@ -576,7 +609,11 @@ impl StoredRows {
 
         let LabelPendingIntervals { intervals, layout } = state.label_pending;
         if let (Some(first), Some(last)) = (intervals.first(), intervals.last()) {
-            found.push(rows(layout, RowsKind::Outdated(*first, *last)));
+            let mut read = outputs.iter().flatten();
+            found.push(Self {
+                is_read: outputs.is_empty() || read.any(|it| intervals.contains(it)),
+                ..rows(layout, RowsKind::Outdated(*first, *last))
+            });
         }
         if let Some(((first, last), layout)) = unrecorded {
             found.push(rows(layout, RowsKind::Unrecorded(first, last)));

@@ -1177,6 +1177,12 @@ Scenario: Hash
   @sink(type=csv, path="out/people.csv", contract=HashedPerson)
 "#;
 
+const COPIED_HASHES: &str = r#"
+Scenario: Copy
+  @source(type=csv, path="out/people.csv", contract=Pseudonym) as hashed
+  @sink(type=csv, path="out/copy.csv", contract=Pseudonym)
+"#;
+
 /// Hashes names with the key in the environment variable `KEY`, and has no outputs yet.
 fn people_with_hashes(feature: &str) -> Space {
     let space = Space::empty();
@@ -1249,18 +1255,20 @@ fn hashes_of_a_rotated_key_are_reported_and_erased_with_that_key() {
 #[test]
 fn hashes_of_an_earlier_mask_or_category_are_reported() {
     for (old, new) in [("hash", "tokenise"), ("@pii(name)", "@pii(other)")] {
-        let space = people_with_hashes(HASHED_PEOPLE);
+        let space = people_with_hashes(&format!("{HASHED_PEOPLE}{COPIED_HASHES}"));
         with_key(&space, "a", &["run"]).exits(0);
 
         let contracts = space.text("contracts/shop.contract");
         space.write("contracts/shop.contract", contracts.replace(old, new));
 
         assert_unmatchable(erase_ada(&space, "a"), "out/people.csv");
+        with_key(&space, "a", &["run", "hash"]).exits(0);
+        assert_unmatchable(erase_ada(&space, "a"), "out/copy.csv");
     }
 }
 
 #[test]
-fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded() {
+fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded_and_vacuumed() {
     let sink = r#"type=delta, path="out/people", mode=append"#;
     let feature = HASHED_PEOPLE.replace(r#"type=csv, path="out/people.csv""#, sink);
     let space = people_with_hashes(&feature);
@@ -1272,14 +1280,21 @@ fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded() 
     assert_eq!(space.table("out/people").len(), 2);
 
     with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
+    erase_ada(&space, "b")
+        .exits(1)
+        .stdout_has(&["runi table vacuum out/people --keep 0s"]);
+
+    let vacuum = ["table", "vacuum", "out/people", "--keep", "0s", "--yes"];
+    with_key(&space, "b", &vacuum).exits(0);
     erase_ada(&space, "b").exits(0);
 }
 
 #[test]
 fn intervals_of_a_rotated_key_are_reported_until_the_last_is_reloaded() {
-    let feature = HASHED_PEOPLE
-        .replace("as people\n", "as people\n  @interval(day)\n")
-        .replace("out/people.csv", "out/${start}.csv");
+    let feature = format!("{HASHED_PEOPLE}{COPIED_HASHES}")
+        .replace("  @sink", "  @interval(day)\n  @sink")
+        .replace("out/people.csv", "out/people/${start}.csv")
+        .replace("out/copy.csv", "out/copy/${start}.csv");
     let space = people_with_hashes(&feature);
     let run = |digit: &str, day: &str, flags: &[&str]| {
         let args = [&["run", "--start", day, "--end", day], flags].concat();
@@ -1289,7 +1304,8 @@ fn intervals_of_a_rotated_key_are_reported_until_the_last_is_reloaded() {
     run("a", "2026-01-02", &[]);
 
     run("b", "2026-01-02", &["--full-refresh", "--yes"]);
-    assert_unmatchable(erase_ada(&space, "b"), "out/*.csv");
+    assert_unmatchable(erase_ada(&space, "b"), "out/people/*.csv");
+    assert_unmatchable(erase_ada(&space, "b"), "out/copy/*.csv");
 
     run("b", "2026-01-01", &[]);
     erase_ada(&space, "b").exits(0);
@@ -1297,11 +1313,6 @@ fn intervals_of_a_rotated_key_are_reported_until_the_last_is_reloaded() {
 
 #[test]
 fn downstream_hashes_of_a_rotated_key_are_reported() {
-    let copy = r#"
-Scenario: Copy
-  @source(type=csv, path="out/people.csv", contract=Pseudonym) as hashed
-  @sink(type=csv, path="out/copy.csv", contract=Pseudonym)
-"#;
     let run_in_prod: &[&[&str]] = &[&["run"]];
     let promote: &[&[&str]] = &[
         &["run", "--env", "alice"],
@@ -1309,7 +1320,7 @@ Scenario: Copy
     ];
 
     for commands in [run_in_prod, promote] {
-        let space = people_with_hashes(&format!("{HASHED_PEOPLE}{copy}"));
+        let space = people_with_hashes(&format!("{HASHED_PEOPLE}{COPIED_HASHES}"));
         for command in commands {
             with_key(&space, "a", command).exits(0);
         }
@@ -1320,4 +1331,15 @@ Scenario: Copy
         with_key(&space, "b", &["run"]).exits(0);
         erase_ada(&space, "b").exits(0);
     }
+}
+
+#[test]
+fn the_key_of_the_base_environment_is_not_reported() {
+    let space = people_with_hashes(HASHED_PEOPLE);
+    with_key(&space, "a", &["run"]).exits(0);
+    space.write("in/people.csv", "name\nBob\n");
+
+    let erase = ["privacy", "erase", "Person.name=Ada", "--env", "alice"];
+
+    with_key(&space, "b", &erase).exits(0);
 }

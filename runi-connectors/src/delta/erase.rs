@@ -131,10 +131,17 @@ impl ExistingTable {
         let stored = self.table.wait(objects(table))?;
         self.check_searchable(&stored, filter)?;
 
-        let stored = stored
-            .into_iter()
-            .map(|object| (object.location.to_string(), object.size));
-        let old = stored.filter(|(name, _)| is_data_file(name) && !current.contains(name));
+        let mut old = stored;
+        old.retain(|object| {
+            let name = object.location.as_ref();
+            is_data_file(name) && !current.contains(name)
+        });
+        let mut found = ErasureMatches {
+            has_old_hashes: self.has_old_hashes(table, &old, filter)?,
+            ..ErasureMatches::default()
+        };
+
+        let old = old.iter().map(|it| (it.location.to_string(), it.size));
         files.extend(old.map(|(name, bytes)| ListedFile {
             values: hive::values(&name).collect(),
             name,
@@ -144,7 +151,6 @@ impl ExistingTable {
         }));
         let columns = state.snapshot().arrow_schema();
         let mut hits = Vec::new();
-        let mut found = ErasureMatches::default();
         for file in self.table.old_files(files)? {
             let of_partition = columns
                 .fields()
@@ -211,6 +217,22 @@ impl ExistingTable {
             }
         }
         Ok((hits, found))
+    }
+
+    /// Whether one of the `old` files predates a change of the hashes in a searched column.
+    fn has_old_hashes(
+        &self,
+        table: &DeltaTable,
+        old: &[ObjectMeta],
+        filter: &dyn ErasureFilter,
+    ) -> Result<bool, StorageError> {
+        let Some(oldest) = old.iter().map(|file| file.last_modified).min() else {
+            return Ok(false);
+        };
+
+        let state = self.table.wait(state_of(table))?.state;
+        let mut changes = state.iter().flat_map(|state| &state.rehashed_at);
+        Ok(changes.any(|(column, time)| filter.needs(column) && oldest < *time))
     }
 
     /// Rejects a table that can have values of the subject where the search does not look.

@@ -4,8 +4,8 @@
 //! - `roles` and `targets` determine which columns identify the subject of a row.
 //! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
 //! - `stores` searches files and tables, and deletes rows.
-//! - `leftovers` finds outputs that can no longer be searched, and `hash_keys` those whose hashes
-//!   the current keys cannot reproduce.
+//! - `leftovers` finds outputs that can no longer be searched, and `hash_schemes` those whose
+//!   hashes the current keys and masks cannot reproduce.
 //! - `report` lists what was deleted, and what could not be reached.
 //!
 //! The search runs to a fixpoint, until no target reveals another of the subject's keys. Only then
@@ -14,7 +14,7 @@
 
 mod datasets;
 mod flow;
-mod hash_keys;
+mod hash_schemes;
 mod leftovers;
 mod matcher;
 mod report;
@@ -23,6 +23,7 @@ mod stores;
 mod subject;
 mod targets;
 
+pub(crate) use hash_schemes::{ColumnSchemes, InheritedSchemes};
 pub use matcher::SubjectMatcher;
 pub(crate) use report::last_logged_erasure;
 pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetReport};
@@ -30,7 +31,7 @@ pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetR
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
-use hash_keys::CurrentKeys;
+use hash_schemes::{external_schemes, unmatchable_columns};
 use leftovers::leftover_outputs;
 use matcher::MatchObservations;
 use report::{ErasureStart, append_record};
@@ -41,6 +42,7 @@ use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute};
+use runi_model::text::shell_word;
 use runi_model::types::DataType;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -358,8 +360,8 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
                 .to_owned(),
         ),
         is_hashed.then(|| {
-            "hashes and tokens of another spelling, or from an earlier `mask_key` or mask that \
-             the state of their dataset does not record"
+            "hashes and tokens of another spelling, and those in quarantines that were made with an \
+             earlier `mask_key` or mask"
                 .to_owned()
         }),
         (!goldens.is_empty()).then(|| {
@@ -581,6 +583,13 @@ impl Erasure<'_> {
                     .map(|part| format!("the person may be in {part}, {why}")),
             );
         }
+        if found.has_old_hashes {
+            problems.push(format!(
+                "earlier versions of the table may have the person's hashes from another mask key \
+                 or mask; `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                shell_word(&self.options.connectors.written(&target.location).path)
+            ));
+        }
         if found.is_in_paths {
             problems.push(
                 "the log of the table keeps the name of the person's partition; copy the rows to \
@@ -669,6 +678,7 @@ impl Erasure<'_> {
         searches: Vec<ErasureSearch>,
     ) -> ErasureStatus {
         let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
+        let external = external_schemes(targets, self.options);
         let mut order: Vec<_> = targets.iter_mut().zip(searches).collect();
         let depth = |target: &ErasureTarget<'_>| {
             target
@@ -682,19 +692,19 @@ impl Erasure<'_> {
 
         let mut status = ErasureStatus::Finished;
         let mut waits_for: Option<String> = None;
-        let keys = CurrentKeys::find(self.pipelines, self.options);
         for (target, search) in order {
             let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
                 self.remove(target, waits_for.as_deref())?;
-                keys.unmatchable_columns(target, &self.data_subject, self.options)
+                unmatchable_columns(target, &external, self.options)
             });
             let problem = match unmatchable {
                 Ok(columns) if columns.is_empty() => continue,
                 Ok(columns) => format!(
                     "some values of {} may have been hashed with another mask key or mask, and \
                      cannot be matched; erase again with that key and mask, or remove the person \
-                     from the sources and reload this output with `--full-refresh`",
+                     from the sources, and reload this output and its upstream outputs with \
+                     `--full-refresh`",
                     quoted_list(&Vec::from_iter(columns))
                 ),
                 // The remaining targets are still described, but `remove` no longer changes them.

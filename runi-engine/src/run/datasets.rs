@@ -245,6 +245,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .upstream_masks
             .get(&column.name)
             .and_then(|masked| masked.upstream),
+        inherited_schemes: BTreeSet::new(),
     };
 
     DatasetLayout {
@@ -262,7 +263,6 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .map(|column| column.name().to_owned())
             .collect(),
         hash_key: None,
-        inherited_hash_keys: BTreeSet::new(),
     }
 }
 
@@ -514,7 +514,7 @@ impl Datasets {
             let known = datasets.sources.labeled_columns.entry(source).or_default();
             known.extend(columns);
         }
-        datasets.sources.hash_keys.extend(current.hash_keys);
+        datasets.sources.hash_schemes = current.hash_schemes;
         Ok(datasets)
     }
 
@@ -561,7 +561,7 @@ impl Datasets {
 
         let mut layout = layout_with_keys(sink, keys);
         layout.key.clone_from(&spec.layout.key);
-        layout.inherit_hash_keys(&self.sources.hash_keys);
+        self.sources.hash_schemes.add_to(sink, &mut layout);
 
         DatasetSpec {
             layout,

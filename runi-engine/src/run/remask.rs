@@ -345,6 +345,7 @@ impl<'a> UnmaskedDataset<'a> {
                 *column = StoredColumn {
                     name: column.name.clone(),
                     former_names: column.former_names.clone(),
+                    inherited_schemes: column.hash_schemes(),
                     ..masked.clone()
                 };
             }

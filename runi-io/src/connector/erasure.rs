@@ -87,6 +87,10 @@ pub struct ErasureMatches {
     /// Whether a path in the Delta log identifies the subject.
     #[serde(skip)]
     pub is_in_paths: bool,
+    /// Whether earlier versions of a Delta table may identify the subject by hashes that a reload
+    /// has since replaced, and that the filter therefore cannot match.
+    #[serde(skip)]
+    pub has_old_hashes: bool,
 }
 
 impl ErasureMatches {
@@ -95,6 +99,7 @@ impl ErasureMatches {
         self.old_rows += other.old_rows;
         self.shared_rows += other.shared_rows;
         self.is_in_paths |= other.is_in_paths;
+        self.has_old_hashes |= other.has_old_hashes;
     }
 
     /// Counts the matches of a batch, and returns the subject's own rows.

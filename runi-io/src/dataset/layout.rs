@@ -25,10 +25,6 @@ pub struct DatasetLayout {
     /// if there are no such columns, or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_key: Option<Fingerprint>,
-    /// Identifies the other keys whose hashes and tokens the rows may contain: those of upstream
-    /// datasets, and those of rows that were kept during a key rotation.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub inherited_hash_keys: BTreeSet<Fingerprint>,
 }
 
 /// Which mask keys of a run were generated in its `.runi`, rather than provided by a user or a
@@ -61,9 +57,39 @@ pub struct StoredColumn {
     /// The masks of other sinks through which all of its values have come.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_masks: Option<UpstreamMasks>,
+    /// The [hash schemes](hash_scheme) of its values other than that of `mask`: those of upstream
+    /// datasets, and those of rows that were kept when the mask or its key changed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub inherited_schemes: BTreeSet<Fingerprint>,
+}
+
+/// Identifies a `hash` or `tokenise` mask together with its [key](StoredColumn::mask_key). Two
+/// masked values are only comparable if they have the same schemes.
+#[must_use]
+pub fn hash_scheme(mask: &Mask, key: Fingerprint) -> Fingerprint {
+    Fingerprint::of([mask.name(), &key.to_string()])
 }
 
 impl StoredColumn {
+    /// All [hash schemes](hash_scheme) that its values may have.
+    #[must_use]
+    pub fn hash_schemes(&self) -> BTreeSet<Fingerprint> {
+        let inherited = self.inherited_schemes.iter().copied();
+        inherited.chain(self.own_scheme()).collect()
+    }
+
+    /// Records that its values may also have these [hash schemes](hash_scheme).
+    pub fn inherit_schemes(&mut self, schemes: &BTreeSet<Fingerprint>) {
+        let own = self.own_scheme();
+        let others = schemes.iter().filter(|scheme| own != Some(**scheme));
+        self.inherited_schemes.extend(others);
+    }
+
+    fn own_scheme(&self) -> Option<Fingerprint> {
+        let mask = self.mask.as_ref().filter(|mask| mask.is_keyed())?;
+        Some(hash_scheme(mask, self.mask_key?))
+    }
+
     /// Whether some values may have bypassed one of the `current` upstream masks.
     fn predates(&self, current: Option<UpstreamMasks>) -> bool {
         let stored = self.upstream_masks.unwrap_or_default();
@@ -74,8 +100,8 @@ impl StoredColumn {
 }
 
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
-/// than the new ones, or have hashes of another key. Each has its own file or table, so no single
-/// commit can delete them all.
+/// than the new ones, or have other [hash schemes](hash_scheme). Each has its own file or table, so
+/// no single commit can delete them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelPendingIntervals {
     pub intervals: BTreeSet<Interval>,
@@ -158,19 +184,6 @@ impl DatasetLayout {
             (column.mask, column.mask_key) = (None, None);
         }
         layout
-    }
-
-    /// All keys whose hashes and tokens the rows may contain.
-    #[must_use]
-    pub fn hash_keys(&self) -> BTreeSet<Fingerprint> {
-        let inherited = self.inherited_hash_keys.iter().copied();
-        inherited.chain(self.hash_key).collect()
-    }
-
-    /// Records that the rows may also contain the hashes and tokens of these `keys`.
-    pub fn inherit_hash_keys(&mut self, keys: &BTreeSet<Fingerprint>) {
-        let others = keys.iter().filter(|key| self.hash_key != Some(**key));
-        self.inherited_hash_keys.extend(others);
     }
 
     /// The names of the columns whose values have labels.
@@ -363,6 +376,19 @@ impl DatasetLayout {
         })
     }
 
+    /// The names of the `planned` columns whose stored values have a [hash scheme](hash_scheme) that
+    /// the new ones lack.
+    pub(super) fn rehashed_columns<'a>(&self, planned: &'a Self) -> Vec<&'a String> {
+        let predecessor = self.predecessors();
+        let is_rehashed = |column: &&StoredColumn| {
+            predecessor(column)
+                .is_some_and(|stored| !stored.hash_schemes().is_subset(&column.hash_schemes()))
+        };
+
+        let columns = planned.columns.iter().filter(is_rehashed);
+        columns.map(|column| &column.name).collect()
+    }
+
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the
     /// `planned` labels. A column that has gained a mask, here or upstream, keeps its labels, because
     /// nothing has masked these rows.
@@ -405,6 +431,7 @@ impl DatasetLayout {
                 if column.mask == stored.mask {
                     column.mask_key = column.mask_key.or(stored.mask_key);
                 }
+                column.inherit_schemes(&stored.hash_schemes());
             }
         }
 
@@ -415,7 +442,6 @@ impl DatasetLayout {
             .iter()
             .filter(|column| !written.contains(&column.name));
         merged.columns.extend(dropped.cloned());
-        merged.inherit_hash_keys(&self.hash_keys());
 
         if planned.key.is_empty() {
             merged.key.clone_from(&self.key);

@@ -217,6 +217,7 @@ fn column(name: &str) -> StoredColumn {
         mask: None,
         mask_key: None,
         upstream_masks: None,
+        inherited_schemes: BTreeSet::new(),
     }
 }
 

@@ -43,6 +43,7 @@ impl Fixture {
             mask: None,
             mask_key: None,
             upstream_masks: None,
+            inherited_schemes: BTreeSet::new(),
         };
         let dataset = DatasetSpec {
             owner: DatasetOwner {

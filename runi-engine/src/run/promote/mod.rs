@@ -25,7 +25,7 @@ use comparison::{SourceComparison, SourceMismatch};
 use key::{PipelineSource, settings_version};
 use runi_io::StorageError;
 use runi_io::commit::PendingRunRecord;
-use runi_io::connector::{OutputRedirect, StateTarget, StoredState, contract_of};
+use runi_io::connector::{OutputRedirect, StateTarget, contract_of};
 use runi_io::dataset::{BatchEvidence, DatasetSpec, Fingerprint, InputFingerprint, RowIntegrity};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{RunLog, rfc3339};
@@ -37,7 +37,7 @@ use runi_model::location_pattern::LocationPattern;
 use runi_model::record::{FileRecord, PromotionKey, RunRecord};
 use runi_model::text::{rewrite_commands, shell_word};
 use runi_sql::DataFusionSinkQueries;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -268,33 +268,14 @@ impl Promotion<'_> {
         let keys = mask_keys(&self.pipeline, &options.secrets, &options.root)?;
         let datasets = Datasets::reconcile_sinks(&self.pipeline, options, &keys)?;
 
-        let mut specs = Vec::new();
-        for sink in &self.pipeline.sinks {
+        let sources = self.sources(options)?;
+
+        let spec = |sink| {
             let mut spec = datasets.spec(sink, &keys);
-            let promoted = self.stored_hash_keys(sink, options)?;
-            spec.layout.inherit_hash_keys(&promoted);
-            specs.push(spec);
-        }
-        Ok(specs)
-    }
-
-    /// The keys whose hashes the output of `sink` may contain in the source environment.
-    fn stored_hash_keys(
-        &self,
-        sink: &SinkNode,
-        options: &RunOptions,
-    ) -> Result<BTreeSet<Fingerprint>, EngineError> {
-        let location = self.redirect.of(&sink.dataset_location());
-        let target = StateTarget {
-            root: &options.root,
-            location: &location,
+            sources.hash_schemes.add_to(sink, &mut spec.layout);
+            spec
         };
-
-        let store = options.connectors.get(&location)?.state();
-        match store.map(|store| store.read_state(&target)).transpose()? {
-            Some(StoredState::Found(state)) => Ok(state.layout.hash_keys()),
-            _ => Ok(BTreeSet::new()),
-        }
+        Ok(self.pipeline.sinks.iter().map(spec).collect())
     }
 
     /// The first sink that would lose all of its rows in the target, which a run there rejects.

@@ -726,6 +726,7 @@ impl StateUpdate {
             origin: None,
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
+            rehashed_at: BTreeMap::new(),
             erasure: None,
             erased_at: None,
             label_pending: LabelPendingIntervals::default(),

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `reload_pending` | a full refresh, a restore or a truncation | a full refresh includes it |
 //! | `refresh_pending` | a full refresh of one table per interval | its load replaces the whole table |
-//! | `label_pending` | a full refresh of one output per interval | readers and erasures need the earlier labels and hash keys |
+//! | `label_pending` | a full refresh of one output per interval | its readers need the earlier labels and hash schemes |
 
 use super::{LoadChange, StateUpdate};
 use crate::dataset::baseline::RecordedLoads;
@@ -29,8 +29,8 @@ impl StateUpdate {
         let pending = &mut state.label_pending;
 
         let stored = self.baseline.stored_layout(Some(before), spec);
-        let has_other_keys = !stored.hash_keys().is_subset(&spec.layout.hash_keys());
-        if is_refresh && (stored.has_more_labels(&spec.layout) || has_other_keys) {
+        let is_rehashed = || !stored.rehashed_columns(&spec.layout).is_empty();
+        if is_refresh && (stored.has_more_labels(&spec.layout) || is_rehashed()) {
             pending.layout = pending.layout.merged(&stored);
             for writer in before.writers.values() {
                 pending.intervals.extend(writer.intervals.keys());
