@@ -88,17 +88,27 @@ pub(crate) fn stored_columns(
     Ok(layouts.flat_map(|layout| layout.columns).collect())
 }
 
-/// The layouts of the rows that a dataset has. Empty if it has none, or its state is lost. If it
-/// `is_output`, only the copy of the current environment counts, and not that of its base.
+/// The layouts of the rows that a sink has written in the current environment, and not in its base.
+/// Empty if there are none, or their state is lost.
 ///
 /// # Errors
 /// If the state cannot be read.
-pub(crate) fn stored_layouts(
+pub(crate) fn output_layouts(
     location: &DataLocation,
-    is_output: bool,
     options: &RunOptions,
 ) -> Result<Vec<DatasetLayout>, EngineError> {
-    find_layouts(location, is_output, Lookup::ExistingRows, options)
+    find_layouts(location, true, Lookup::ExistingRows, options)
+}
+
+/// As [`output_layouts`], for the rows that a source would read.
+///
+/// # Errors
+/// If the state cannot be read.
+pub(crate) fn source_layouts(
+    location: &DataLocation,
+    options: &RunOptions,
+) -> Result<Vec<DatasetLayout>, EngineError> {
+    find_layouts(location, false, Lookup::ExistingRows, options)
 }
 
 fn find_layouts(

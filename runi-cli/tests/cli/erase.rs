@@ -1343,3 +1343,26 @@ fn the_key_of_the_base_environment_is_not_reported() {
 
     with_key(&space, "b", &erase).exits(0);
 }
+
+#[test]
+fn a_source_with_hashes_of_a_rotated_key_only_excuses_its_own_copies() {
+    let other = HASHED_PEOPLE
+        .replace("Feature: Shop\n", "")
+        .replace("Hash\n", "Other\n")
+        .replace("out/people.csv", "out/other.csv");
+    let space = people_with_hashes(&format!("{HASHED_PEOPLE}{other}{COPIED_HASHES}"));
+    with_key(&space, "a", &["run"]).exits(0);
+
+    // Another workspace now writes `out/people.csv`.
+    let copy = COPIED_HASHES
+        .replace("Pseudonym) as", "Person) as")
+        .replace("Pseudonym", "HashedPerson");
+    space.write("features/shop.dsl", format!("Feature: Shop\n{other}{copy}"));
+    let erasure = erase_ada(&space, "b");
+
+    assert_eq!(
+        location(&erasure, "out/copy.csv")["problems"],
+        Value::Array(Vec::new())
+    );
+    assert_unmatchable(erasure, "out/other.csv");
+}

@@ -1,14 +1,14 @@
 //! Detects the outputs whose hashes and tokens an erasure cannot reproduce.
 //!
 //! A search hashes the subject's identifiers with today's keys and masks, so it misses the rows that
-//! were stored with others. So each run records which ones the columns of its outputs may have.
+//! were stored with others. To detect that, each run records the schemes of its output columns.
 
-use super::datasets::KeyedMask;
+use super::datasets::{ErasureDatasets, KeyedMask};
 use super::flow::{ColumnId, trace};
 use super::report::ErasureTargetKind;
 use super::targets::ErasureTarget;
 use crate::error::EngineError;
-use crate::labels::stored_layouts;
+use crate::labels::{output_layouts, source_layouts};
 use crate::mask::MaskKey;
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, Fingerprint, StoredColumn, hash_scheme};
@@ -66,30 +66,72 @@ impl InheritedSchemes {
     }
 }
 
-/// The hash schemes of the sources that no searched scenario writes, such as the outputs of another
-/// herd. The user provides such an identifier in its hashed form.
-pub(super) fn external_schemes(
-    targets: &[ErasureTarget<'_>],
-    options: &RunOptions,
-) -> BTreeSet<Fingerprint> {
-    // The search reports the sources that cannot be read.
-    let layouts = targets
-        .iter()
-        .filter(|target| target.report.kind == ErasureTargetKind::Source)
-        .flat_map(|target| stored_layouts(&target.location, false, options).unwrap_or_default());
+/// The hash schemes that columns get from sources that no searched scenario writes, such as the
+/// outputs of another herd. The user provides such an identifier in its hashed form.
+#[derive(Default)]
+pub(super) struct ExternalSchemes {
+    by_path: BTreeMap<String, ColumnSchemes>,
+}
 
-    let columns = layouts.flat_map(|layout| layout.columns);
-    columns.flat_map(|column| column.hash_schemes()).collect()
+impl ExternalSchemes {
+    pub(super) fn find(
+        datasets: &ErasureDatasets<'_>,
+        targets: &[ErasureTarget<'_>],
+        options: &RunOptions,
+    ) -> Self {
+        let mut found = Self::default();
+        for (at, source) in datasets.all.iter().enumerate() {
+            let is_searched = targets.iter().any(|it| it.location == source.location);
+            if source.sink.is_some() || !is_searched {
+                continue;
+            }
+
+            // The search reports the sources that cannot be read.
+            let layouts = source_layouts(&source.location, options).unwrap_or_default();
+            for column in layouts.iter().flat_map(|layout| &layout.columns) {
+                found.add_downstream(datasets, (at, column.name.clone()), &column.hash_schemes());
+            }
+        }
+        found
+    }
+
+    fn add_downstream(
+        &mut self,
+        datasets: &ErasureDatasets<'_>,
+        origin: ColumnId,
+        schemes: &BTreeSet<Fingerprint>,
+    ) {
+        if schemes.is_empty() {
+            return;
+        }
+
+        for (at, name) in datasets.downstream(BTreeSet::from([origin])) {
+            if let Some(dataset) = datasets.all.get(at) {
+                let columns = self.by_path.entry(dataset.location.path.clone());
+                columns
+                    .or_default()
+                    .entry(name)
+                    .or_default()
+                    .extend(schemes);
+            }
+        }
+    }
+
+    fn contains(&self, target: &ErasureTarget<'_>, column: &str, scheme: Fingerprint) -> bool {
+        let columns = self.by_path.get(&target.location.path);
+        let schemes = columns.and_then(|columns| columns.get(column));
+        schemes.is_some_and(|schemes| schemes.contains(&scheme))
+    }
 }
 
 /// The names of the searched columns that may have hashes of a scheme that the search does not
-/// apply. `external` are the [`external_schemes`].
+/// apply.
 ///
 /// # Errors
 /// If a mask key is missing, or the state of the target cannot be read.
 pub(super) fn unmatchable_columns(
     target: &ErasureTarget<'_>,
-    external: &BTreeSet<Fingerprint>,
+    external: &ExternalSchemes,
     options: &RunOptions,
 ) -> Result<BTreeSet<String>, EngineError> {
     let is_searched_output =
@@ -97,7 +139,7 @@ pub(super) fn unmatchable_columns(
     let Some(sink) = target.sink.filter(|_| is_searched_output) else {
         return Ok(BTreeSet::new());
     };
-    let layouts = stored_layouts(&sink.dataset_location(), true, options)?;
+    let layouts = output_layouts(&sink.dataset_location(), options)?;
 
     let mut names = BTreeSet::new();
     for column in target.columns() {
@@ -105,7 +147,7 @@ pub(super) fn unmatchable_columns(
             .iter()
             .filter_map(|layout| stored_column(layout, sink, &column.name))
             .flat_map(StoredColumn::hash_schemes)
-            .filter(|scheme| !external.contains(scheme))
+            .filter(|scheme| !external.contains(target, &column.name, *scheme))
             .collect();
         if unmatched.is_empty() {
             continue;

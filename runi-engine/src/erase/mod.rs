@@ -31,7 +31,7 @@ pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetR
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
-use hash_schemes::{external_schemes, unmatchable_columns};
+use hash_schemes::{ExternalSchemes, unmatchable_columns};
 use leftovers::leftover_outputs;
 use matcher::MatchObservations;
 use report::{ErasureStart, append_record};
@@ -189,7 +189,8 @@ pub fn erase(
         };
         append_record(&options.root, &start)?;
     }
-    let status = erasure.remove_all(&mut targets, searches);
+    let external = ExternalSchemes::find(&roles.datasets, &targets, options);
+    let status = erasure.remove_all(&mut targets, searches, &external);
 
     let is_empty = |target: &ErasureTarget<'_>| {
         target.report.found == ErasureMatches::default() && target.report.problems.is_empty()
@@ -583,6 +584,28 @@ impl Erasure<'_> {
                     .map(|part| format!("the person may be in {part}, {why}")),
             );
         }
+        problems.extend(self.table_history_problems(target, &found));
+        problems.extend(self.blind_spots(target, &found, has_rows));
+        if target.report.kind != ErasureTargetKind::Source
+            && found.rows > 0
+            && let Ok(connector) = self.options.connectors.get(&target.location)
+            && let Some(eraser) = connector.eraser()
+            && let Some(note) = eraser.retention_note(&target.location)
+        {
+            target.report.notes.push(note.to_owned());
+        }
+
+        target.report.found = found;
+        target.report.problems.extend(problems);
+    }
+
+    /// Explains what the history of a Delta table keeps after the subject's rows are deleted.
+    fn table_history_problems(
+        &self,
+        target: &ErasureTarget<'_>,
+        found: &ErasureMatches,
+    ) -> Vec<String> {
+        let mut problems = Vec::new();
         if found.has_old_hashes {
             problems.push(format!(
                 "earlier versions of the table may have the person's hashes from another mask key \
@@ -597,18 +620,7 @@ impl Erasure<'_> {
                     .to_owned(),
             );
         }
-        problems.extend(self.blind_spots(target, &found, has_rows));
-        if target.report.kind != ErasureTargetKind::Source
-            && found.rows > 0
-            && let Ok(connector) = self.options.connectors.get(&target.location)
-            && let Some(eraser) = connector.eraser()
-            && let Some(note) = eraser.retention_note(&target.location)
-        {
-            target.report.notes.push(note.to_owned());
-        }
-
-        target.report.found = found;
-        target.report.problems.extend(problems);
+        problems
     }
 
     /// Explains why the search may have missed rows, because it could not compare masked values.
@@ -676,9 +688,9 @@ impl Erasure<'_> {
         &self,
         targets: &mut [ErasureTarget<'_>],
         searches: Vec<ErasureSearch>,
+        external: &ExternalSchemes,
     ) -> ErasureStatus {
         let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
-        let external = external_schemes(targets, self.options);
         let mut order: Vec<_> = targets.iter_mut().zip(searches).collect();
         let depth = |target: &ErasureTarget<'_>| {
             target
@@ -696,7 +708,7 @@ impl Erasure<'_> {
             let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
                 self.remove(target, waits_for.as_deref())?;
-                unmatchable_columns(target, &external, self.options)
+                unmatchable_columns(target, external, self.options)
             });
             let problem = match unmatchable {
                 Ok(columns) if columns.is_empty() => continue,

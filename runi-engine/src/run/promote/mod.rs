@@ -267,7 +267,6 @@ impl Promotion<'_> {
     fn dataset_specs(&self, options: &RunOptions) -> Result<Vec<DatasetSpec>, EngineError> {
         let keys = mask_keys(&self.pipeline, &options.secrets, &options.root)?;
         let datasets = Datasets::reconcile_sinks(&self.pipeline, options, &keys)?;
-
         let sources = self.sources(options)?;
 
         let spec = |sink| {
