@@ -84,23 +84,53 @@ pub(crate) fn stored_columns(
         return Ok(Vec::new());
     }
 
-    let layouts = find_layouts(location, false, Lookup::StateOnly, options)?.into_iter();
+    let found = RowSearch::of_dataset(location, options).find(Lookup::StateOnly)?;
+    let layouts = found.into_layouts(location)?.into_iter();
     Ok(layouts.flat_map(|layout| layout.columns).collect())
 }
 
-/// The layouts of the rows that a sink has written in the current environment, and not in its base.
-/// Empty if there are none, or their state is lost.
+/// What the state of a sink's dataset says in the current environment, and not in its base.
+pub(crate) struct OutputLayouts {
+    /// The layouts of the rows that it has now.
+    pub(crate) of_rows: Vec<DatasetLayout>,
+    /// These include the layouts of rows that were deleted.
+    pub(crate) recorded: Vec<DatasetLayout>,
+}
+
+/// Returns `None` if the state is lost. If the dataset `is_sensitive`, that includes having rows but
+/// no state at all.
 ///
 /// # Errors
 /// If the state cannot be read.
 pub(crate) fn output_layouts(
     location: &DataLocation,
+    is_sensitive: bool,
     options: &RunOptions,
-) -> Result<Vec<DatasetLayout>, EngineError> {
-    find_layouts(location, true, Lookup::ExistingRows, options)
+) -> Result<Option<OutputLayouts>, EngineError> {
+    let sink = UpstreamSink {
+        scenario: UNKNOWN_WRITER.to_owned(),
+        path: location.path.clone(),
+        alternative_path: None,
+        is_sensitive,
+        masked_labels: BTreeMap::new(),
+    };
+    let search = RowSearch {
+        sinks: &[sink],
+        is_previous_output: true,
+        ..RowSearch::of_dataset(location, options)
+    };
+
+    let existing = search.find(Lookup::ExistingRows)?;
+    if existing.lost.is_some() {
+        return Ok(None);
+    }
+    Ok(Some(OutputLayouts {
+        of_rows: existing.into_layouts(location)?,
+        recorded: search.find(Lookup::StateOnly)?.into_layouts(location)?,
+    }))
 }
 
-/// As [`output_layouts`], for the rows that a source would read.
+/// The layouts of the rows that a source would read. Empty if their state is lost.
 ///
 /// # Errors
 /// If the state cannot be read.
@@ -108,29 +138,8 @@ pub(crate) fn source_layouts(
     location: &DataLocation,
     options: &RunOptions,
 ) -> Result<Vec<DatasetLayout>, EngineError> {
-    find_layouts(location, false, Lookup::ExistingRows, options)
-}
-
-fn find_layouts(
-    location: &DataLocation,
-    is_previous_output: bool,
-    lookup: Lookup,
-    options: &RunOptions,
-) -> Result<Vec<DatasetLayout>, EngineError> {
-    let search = RowSearch {
-        location,
-        datasets: &[],
-        sinks: &[],
-        is_written: true,
-        is_previous_output,
-        options,
-    };
-    let mut found = search.find(lookup)?;
-    // A lost state must not stand in the way of an erasure.
-    found.lost = None;
-    found.sensitive_table = None;
-    let rows = found.rows_or_denial(location)?.into_iter();
-    Ok(rows.map(|rows| rows.layout).collect())
+    let found = RowSearch::of_dataset(location, options).find(Lookup::ExistingRows)?;
+    Ok(found.into_layouts(location)?)
 }
 
 /// What the states of their datasets say about the sources of a scenario.
@@ -419,6 +428,14 @@ struct FoundRows {
 }
 
 impl FoundRows {
+    /// Ignores a lost state, which must not stand in the way of an erasure.
+    fn into_layouts(mut self, location: &DataLocation) -> Result<Vec<DatasetLayout>, StorageError> {
+        self.lost = None;
+        self.sensitive_table = None;
+        let rows = self.rows_or_denial(location)?.into_iter();
+        Ok(rows.map(|rows| rows.layout).collect())
+    }
+
     /// A denial is only an error if the reader [`needs_state_access`].
     fn rows_or_denial(self, location: &DataLocation) -> Result<Vec<StoredRows>, StorageError> {
         if let Some(table) = self.sensitive_table {
@@ -704,7 +721,19 @@ struct RowSearch<'a> {
     options: &'a RunOptions,
 }
 
-impl RowSearch<'_> {
+impl<'a> RowSearch<'a> {
+    /// A search for the dataset at exactly this location.
+    fn of_dataset(location: &'a DataLocation, options: &'a RunOptions) -> Self {
+        Self {
+            location,
+            datasets: &[],
+            sinks: &[],
+            is_written: true,
+            is_previous_output: false,
+            options,
+        }
+    }
+
     fn find(&self, lookup: Lookup) -> Result<FoundRows, StorageError> {
         let (location, datasets) = (self.location, self.datasets);
         let is_on_web = location.scheme().is_some() && !is_bucket(&location.path);

@@ -1280,12 +1280,19 @@ fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded_an
     assert_eq!(space.table("out/people").len(), 2);
 
     with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
+    // The files of a copy have new modification times.
+    erase_ada(&space.copied(), "b").exits(1);
     erase_ada(&space, "b")
         .exits(1)
         .stdout_has(&["runi table vacuum out/people --keep 0s"]);
 
     let vacuum = ["table", "vacuum", "out/people", "--keep", "0s", "--yes"];
     with_key(&space, "b", &vacuum).exits(0);
+    erase_ada(&space, "b").exits(0);
+
+    // The version of the reload only has hashes of the new key.
+    space.write("in/people.csv", "name\nCy\n");
+    with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
     erase_ada(&space, "b").exits(0);
 }
 
@@ -1365,4 +1372,61 @@ fn a_source_with_hashes_of_a_rotated_key_only_excuses_its_own_copies() {
         Value::Array(Vec::new())
     );
     assert_unmatchable(erasure, "out/other.csv");
+}
+
+#[test]
+fn old_versions_of_the_table_of_each_interval_are_reported_until_they_are_vacuumed() {
+    let sink = "@interval(day)\n  @sink(type=delta, path=\"out/${start}\"";
+    let feature = HASHED_PEOPLE.replace("@sink(type=csv, path=\"out/people.csv\"", sink);
+    let space = people_with_hashes(&feature);
+    let days = ["2026-01-01", "2026-01-02"];
+    let run = ["run", "--start", days[0], "--end", days[1]];
+    with_key(&space, "a", &run).exits(0);
+    space.write("in/people.csv", "name\nBob\n");
+    with_key(
+        &space,
+        "b",
+        &[&run[..], &["--full-refresh", "--yes"]].concat(),
+    )
+    .exits(0);
+
+    for day in days {
+        let table = format!("out/{day}");
+        erase_ada(&space, "b")
+            .exits(1)
+            .stdout_has(&[&format!("runi table vacuum {table} --keep 0s")]);
+
+        let vacuum = ["table", "vacuum", &table, "--keep", "0s", "--yes"];
+        with_key(&space, "b", &vacuum).exits(0);
+    }
+    erase_ada(&space, "b").exits(0);
+}
+
+#[test]
+fn hashes_without_a_state_are_reported_and_erased_as_far_as_possible() {
+    let space = people_with_hashes(HASHED_PEOPLE);
+    with_key(&space, "a", &["run"]).exits(0);
+    std::fs::remove_dir_all(space.path("out/_runi")).unwrap();
+
+    erase_ada(&space, "b")
+        .exits(1)
+        .stdout_has(&["the key of its hashes is unknown"]);
+
+    erase_ada(&space, "a");
+    assert_eq!(space.table("out/people.csv").len(), 1);
+}
+
+#[test]
+fn values_that_were_hashed_twice_are_reported_once_the_scenario_hashes_once() {
+    let copy = COPIED_HASHES
+        .replace("Pseudonym) as", "Person) as")
+        .replace("Pseudonym", "HashedPerson");
+    let space = people_with_hashes(&format!("{HASHED_PEOPLE}{copy}"));
+    with_key(&space, "a", &["run"]).exits(0);
+    erase_ada(&space.copied(), "a").exits(0);
+
+    let direct = copy.replace("out/people.csv", "in/people.csv");
+    space.write("features/shop.dsl", format!("{HASHED_PEOPLE}{direct}"));
+
+    assert_unmatchable(erase_ada(&space, "a"), "out/copy.csv");
 }

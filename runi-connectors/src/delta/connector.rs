@@ -10,6 +10,7 @@ use super::{ACCESS, content, sink, tasks};
 use crate::common::staging::{StagingArea, remote_staging};
 use crate::common::state_file::{self, StateCommit, count_interval_rows, load_intervals, locate};
 use crate::object::ObjectStores;
+use chrono::{DateTime, Utc};
 use deltalake_core::DeltaTableError;
 use runi_io::StorageError;
 use runi_io::connector::{
@@ -302,6 +303,16 @@ impl Eraser for DeltaConnector {
         match self.find_table(spec)? {
             Some(table) => table.search(filter),
             None => Ok(ErasureMatches::default()),
+        }
+    }
+
+    fn oldest_superseded_file(
+        &self,
+        spec: &ErasureSpec<'_>,
+    ) -> Result<Option<DateTime<Utc>>, StorageError> {
+        match self.find_table(spec)? {
+            Some(table) => table.oldest_superseded_file(),
+            None => Ok(None),
         }
     }
 

@@ -4,7 +4,7 @@
 use super::checkpoint::create_full;
 use super::checksum::SearchedRows;
 use super::commit::{CommitPurpose, DeltaChange};
-use super::data_file::NewFile;
+use super::data_file::{NewFile, file_id};
 use super::file_statistics::FileStatistics;
 use super::log::{actions, wrapped};
 use super::maintenance::ExistingTable;
@@ -20,6 +20,7 @@ use crate::object::ObjectStores;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{FieldRef, Schema};
+use chrono::{DateTime, Utc};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
@@ -73,6 +74,20 @@ impl ExistingTable {
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
         Ok(self.hits(&self.table.wait(self.load())?, filter)?.1)
+    }
+
+    /// See [`Eraser::oldest_superseded_file`](runi_io::connector::Eraser::oldest_superseded_file).
+    pub(crate) fn oldest_superseded_file(&self) -> Result<Option<DateTime<Utc>>, StorageError> {
+        let table = self.table.wait(self.load())?;
+        let state = table.snapshot().map_err(|error| self.table.failed(error))?;
+        let current: BTreeSet<String> = list(state).into_iter().map(|file| file.name).collect();
+
+        let mut stored = self.table.wait(objects(&table))?;
+        stored.retain(|object| {
+            let name = object.location.as_ref();
+            is_data_file(name) && !current.contains(name)
+        });
+        Ok(stored.iter().map(creation_time).min())
     }
 
     /// Erases the matching rows. Every step can be repeated after a crash, because old files are
@@ -131,17 +146,10 @@ impl ExistingTable {
         let stored = self.table.wait(objects(table))?;
         self.check_searchable(&stored, filter)?;
 
-        let mut old = stored;
-        old.retain(|object| {
-            let name = object.location.as_ref();
-            is_data_file(name) && !current.contains(name)
-        });
-        let mut found = ErasureMatches {
-            has_old_hashes: self.has_old_hashes(table, &old, filter)?,
-            ..ErasureMatches::default()
-        };
-
-        let old = old.iter().map(|it| (it.location.to_string(), it.size));
+        let stored = stored
+            .into_iter()
+            .map(|object| (object.location.to_string(), object.size));
+        let old = stored.filter(|(name, _)| is_data_file(name) && !current.contains(name));
         files.extend(old.map(|(name, bytes)| ListedFile {
             values: hive::values(&name).collect(),
             name,
@@ -151,6 +159,7 @@ impl ExistingTable {
         }));
         let columns = state.snapshot().arrow_schema();
         let mut hits = Vec::new();
+        let mut found = ErasureMatches::default();
         for file in self.table.old_files(files)? {
             let of_partition = columns
                 .fields()
@@ -217,22 +226,6 @@ impl ExistingTable {
             }
         }
         Ok((hits, found))
-    }
-
-    /// Whether one of the `old` files predates a change of the hashes in a searched column.
-    fn has_old_hashes(
-        &self,
-        table: &DeltaTable,
-        old: &[ObjectMeta],
-        filter: &dyn ErasureFilter,
-    ) -> Result<bool, StorageError> {
-        let Some(oldest) = old.iter().map(|file| file.last_modified).min() else {
-            return Ok(false);
-        };
-
-        let state = self.table.wait(state_of(table))?.state;
-        let mut changes = state.iter().flat_map(|state| &state.rehashed_at);
-        Ok(changes.any(|(column, time)| filter.needs(column) && oldest < *time))
     }
 
     /// Rejects a table that can have values of the subject where the search does not look.
@@ -522,6 +515,15 @@ async fn objects(table: &DeltaTable) -> DeltaResult<Vec<ObjectMeta>> {
         .list(None)
         .try_collect()
         .await?)
+}
+
+/// Prefers the time in the name of a file, because a copy of the table resets modification times.
+fn creation_time(file: &ObjectMeta) -> DateTime<Utc> {
+    let named = || {
+        let (seconds, nanos) = file_id(file.location.as_ref())?.get_timestamp()?.to_unix();
+        DateTime::from_timestamp(seconds.try_into().ok()?, nanos)
+    };
+    named().unwrap_or(file.last_modified)
 }
 
 fn is_data_file(name: &str) -> bool {

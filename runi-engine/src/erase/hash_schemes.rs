@@ -3,21 +3,25 @@
 //! A search hashes the subject's identifiers with today's keys and masks, so it misses the rows that
 //! were stored with others. To detect that, each run records the schemes of its output columns.
 
-use super::datasets::{ErasureDatasets, KeyedMask};
+use super::datasets::ErasureDatasets;
 use super::flow::{ColumnId, trace};
 use super::report::ErasureTargetKind;
-use super::targets::ErasureTarget;
+use super::stores::ErasureStore;
+use super::targets::{ErasureTarget, SearchedColumn};
 use crate::error::EngineError;
 use crate::labels::{output_layouts, source_layouts};
 use crate::mask::MaskKey;
 use crate::run::RunOptions;
-use runi_io::dataset::{DatasetLayout, Fingerprint, StoredColumn, hash_scheme};
+use chrono::{DateTime, Utc};
+use runi_io::dataset::{DatasetLayout, HashScheme, StoredColumn};
 use runi_io::secret::existing_key;
+use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{NodeId, Pipeline, RowRoute, SinkNode};
+use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// [Hash schemes](hash_scheme) by column name.
-pub(crate) type ColumnSchemes = BTreeMap<String, BTreeSet<Fingerprint>>;
+/// Hash schemes by column name.
+pub(crate) type ColumnSchemes = BTreeMap<String, BTreeSet<HashScheme>>;
 
 /// The hash schemes that the columns of each sink get from the sources of a run.
 #[derive(Debug, Clone, Default)]
@@ -60,7 +64,7 @@ impl InheritedSchemes {
 
         for column in &mut layout.columns {
             if let Some(schemes) = columns.get(&column.name) {
-                column.inherit_schemes(schemes);
+                column.set_input_schemes(schemes);
             }
         }
     }
@@ -99,7 +103,7 @@ impl ExternalSchemes {
         &mut self,
         datasets: &ErasureDatasets<'_>,
         origin: ColumnId,
-        schemes: &BTreeSet<Fingerprint>,
+        schemes: &BTreeSet<HashScheme>,
     ) {
         if schemes.is_empty() {
             return;
@@ -117,56 +121,105 @@ impl ExternalSchemes {
         }
     }
 
-    fn contains(&self, target: &ErasureTarget<'_>, column: &str, scheme: Fingerprint) -> bool {
+    fn of(&self, target: &ErasureTarget<'_>, column: &str) -> BTreeSet<HashScheme> {
         let columns = self.by_path.get(&target.location.path);
         let schemes = columns.and_then(|columns| columns.get(column));
-        schemes.is_some_and(|schemes| schemes.contains(&scheme))
+        schemes.cloned().unwrap_or_default()
     }
 }
 
-/// The names of the searched columns that may have hashes of a scheme that the search does not
-/// apply.
+/// Explains why an output may have hashes of the subject that the search cannot match.
 ///
 /// # Errors
-/// If a mask key is missing, or the state of the target cannot be read.
-pub(super) fn unmatchable_columns(
+/// If a mask key is missing, or the target or its state cannot be read.
+pub(super) fn describe_unmatchable(
     target: &ErasureTarget<'_>,
     external: &ExternalSchemes,
     options: &RunOptions,
-) -> Result<BTreeSet<String>, EngineError> {
+) -> Result<Option<String>, EngineError> {
     let is_searched_output =
         target.report.kind == ErasureTargetKind::Output && target.columns().next().is_some();
     let Some(sink) = target.sink.filter(|_| is_searched_output) else {
-        return Ok(BTreeSet::new());
+        return Ok(None);
     };
-    let layouts = output_layouts(&sink.dataset_location(), options)?;
 
-    let mut names = BTreeSet::new();
+    let is_hashed = target.columns().any(|it| !it.form.keyed.is_empty());
+    let Some(stored) = output_layouts(&sink.dataset_location(), is_hashed, options)? else {
+        let problem = "its state is missing or damaged, so the key of its hashes is unknown; \
+             restore the state, or remove the person from the sources, and reload this output with \
+             `--full-refresh`";
+        return Ok(is_hashed.then(|| problem.to_owned()));
+    };
+
+    let (mut unmatchable, mut rehashed_at) = (BTreeSet::new(), None);
     for column in target.columns() {
-        let mut unmatched: BTreeSet<Fingerprint> = layouts
-            .iter()
-            .filter_map(|layout| stored_column(layout, sink, &column.name))
-            .flat_map(StoredColumn::hash_schemes)
-            .filter(|scheme| !external.contains(target, &column.name, *scheme))
-            .collect();
-        if unmatched.is_empty() {
-            continue;
-        }
+        let find = |layout| stored_column(layout, sink, &column.name);
+        let recorded = stored.recorded.iter().filter_map(find);
+        rehashed_at = rehashed_at.max(recorded.filter_map(|it| it.rehashed_at).max());
 
-        for keyed in &column.form.keyed {
-            unmatched.remove(&current_scheme(keyed, options)?);
-        }
-        if !unmatched.is_empty() {
-            names.insert(column.name.clone());
+        let of_rows = stored.of_rows.iter().filter_map(find);
+        let schemes: BTreeSet<_> = of_rows.flat_map(StoredColumn::hash_schemes).collect();
+        let inputs = external.of(target, &column.name);
+        if !schemes.is_empty() && !schemes.is_subset(&searched_schemes(column, inputs, options)?) {
+            unmatchable.insert(column.name.clone());
         }
     }
-    Ok(names)
+
+    if !unmatchable.is_empty() {
+        return Ok(Some(format!(
+            "some values of {} may have been hashed with another mask key or mask, and cannot be \
+             matched; erase again with that key and mask, or remove the person from the sources, \
+             and reload this output and its upstream outputs with `--full-refresh`",
+            quoted_list(&Vec::from_iter(unmatchable))
+        )));
+    }
+    match rehashed_at {
+        Some(time) => describe_old_versions(target, time, options),
+        None => Ok(None),
+    }
 }
 
-fn current_scheme(keyed: &KeyedMask, options: &RunOptions) -> Result<Fingerprint, EngineError> {
-    let key = MaskKey::new(&existing_key(&keyed.key, &options.secrets, &options.root)?);
-    let fingerprint = key.fingerprint(keyed.category.as_deref());
-    Ok(hash_scheme(&keyed.mask, fingerprint))
+/// Names a table whose earlier versions predate the load that replaced its hashes.
+fn describe_old_versions(
+    target: &ErasureTarget<'_>,
+    rehashed_at: DateTime<Utc>,
+    options: &RunOptions,
+) -> Result<Option<String>, EngineError> {
+    for store in ErasureStore::all(target, options)? {
+        // The names of data files only have milliseconds.
+        let oldest = store.oldest_superseded_file()?;
+        if oldest.is_some_and(|time| time.timestamp_millis() < rehashed_at.timestamp_millis()) {
+            return Ok(Some(format!(
+                "earlier versions may have the person's hashes from another mask key or mask; \
+                 `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                shell_word(store.path())
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// The schemes that the search can match: each prefix of the column's masks, applied to unmasked
+/// values or to the `inputs` of external sources.
+fn searched_schemes(
+    column: &SearchedColumn,
+    inputs: BTreeSet<HashScheme>,
+    options: &RunOptions,
+) -> Result<BTreeSet<HashScheme>, EngineError> {
+    let mut current: Vec<Option<HashScheme>> = inputs.iter().copied().map(Some).collect();
+    current.push(None);
+
+    let mut searched = inputs;
+    for keyed in &column.form.keyed {
+        let key = MaskKey::new(&existing_key(&keyed.key, &options.secrets, &options.root)?);
+        let key = key.fingerprint(keyed.category.as_deref());
+
+        for scheme in &mut current {
+            *scheme = Some(HashScheme::new(*scheme, &keyed.mask, key));
+        }
+        searched.extend(current.iter().flatten());
+    }
+    Ok(searched)
 }
 
 /// The stored counterpart of the column `name` of a sink, which may have a former name.

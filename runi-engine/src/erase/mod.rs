@@ -31,7 +31,7 @@ pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetR
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
 use datasets::{ErasureDatasets, reads};
-use hash_schemes::{ExternalSchemes, unmatchable_columns};
+use hash_schemes::{ExternalSchemes, describe_unmatchable};
 use leftovers::leftover_outputs;
 use matcher::MatchObservations;
 use report::{ErasureStart, append_record};
@@ -42,7 +42,6 @@ use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute};
-use runi_model::text::shell_word;
 use runi_model::types::DataType;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -584,7 +583,13 @@ impl Erasure<'_> {
                     .map(|part| format!("the person may be in {part}, {why}")),
             );
         }
-        problems.extend(self.table_history_problems(target, &found));
+        if found.is_in_paths {
+            problems.push(
+                "the log of the table keeps the name of the person's partition; copy the rows to \
+                 a new table, and delete this one"
+                    .to_owned(),
+            );
+        }
         problems.extend(self.blind_spots(target, &found, has_rows));
         if target.report.kind != ErasureTargetKind::Source
             && found.rows > 0
@@ -597,30 +602,6 @@ impl Erasure<'_> {
 
         target.report.found = found;
         target.report.problems.extend(problems);
-    }
-
-    /// Explains what the history of a Delta table keeps after the subject's rows are deleted.
-    fn table_history_problems(
-        &self,
-        target: &ErasureTarget<'_>,
-        found: &ErasureMatches,
-    ) -> Vec<String> {
-        let mut problems = Vec::new();
-        if found.has_old_hashes {
-            problems.push(format!(
-                "earlier versions of the table may have the person's hashes from another mask key \
-                 or mask; `runi table vacuum {} --keep 0s` shows how to delete those versions",
-                shell_word(&self.options.connectors.written(&target.location).path)
-            ));
-        }
-        if found.is_in_paths {
-            problems.push(
-                "the log of the table keeps the name of the person's partition; copy the rows to \
-                 a new table, and delete this one"
-                    .to_owned(),
-            );
-        }
-        problems
     }
 
     /// Explains why the search may have missed rows, because it could not compare masked values.
@@ -708,17 +689,11 @@ impl Erasure<'_> {
             let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
                 self.remove(target, waits_for.as_deref())?;
-                unmatchable_columns(target, external, self.options)
+                describe_unmatchable(target, external, self.options)
             });
             let problem = match unmatchable {
-                Ok(columns) if columns.is_empty() => continue,
-                Ok(columns) => format!(
-                    "some values of {} may have been hashed with another mask key or mask, and \
-                     cannot be matched; erase again with that key and mask, or remove the person \
-                     from the sources, and reload this output and its upstream outputs with \
-                     `--full-refresh`",
-                    quoted_list(&Vec::from_iter(columns))
-                ),
+                Ok(None) => continue,
+                Ok(Some(problem)) => problem,
                 // The remaining targets are still described, but `remove` no longer changes them.
                 Err(EngineError::Interrupted) => {
                     status = ErasureStatus::Interrupted;

@@ -11,6 +11,7 @@ use crate::run::{RunOptions, written_schema};
 use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
+use chrono::{DateTime, Utc};
 use runi_io::StorageError;
 use runi_io::commit::commit_outputs;
 use runi_io::connector::{
@@ -176,6 +177,18 @@ impl<'a> ErasureStore<'a> {
             self.record_erasure()?;
         }
         Ok(erased)
+    }
+
+    /// See [`Eraser::oldest_superseded_file`].
+    pub(super) fn oldest_superseded_file(&self) -> Result<Option<DateTime<Utc>>, EngineError> {
+        match self.eraser()? {
+            Some(eraser) => Ok(eraser.oldest_superseded_file(&self.spec(&|| Ok(())))?),
+            None => Ok(None),
+        }
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.location.path
     }
 
     fn is_database_table_of_interval(&self) -> bool {

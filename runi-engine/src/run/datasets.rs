@@ -171,6 +171,7 @@ pub(crate) fn dataset_spec_with_code(
         resolution: options.resolution,
         rewrites: None,
         is_erasure: false,
+        started_at: chrono::Utc::now(),
     }
 }
 
@@ -245,7 +246,8 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .upstream_masks
             .get(&column.name)
             .and_then(|masked| masked.upstream),
-        inherited_schemes: BTreeSet::new(),
+        schemes: BTreeSet::new(),
+        rehashed_at: None,
     };
 
     DatasetLayout {
@@ -565,6 +567,7 @@ impl Datasets {
 
         DatasetSpec {
             layout,
+            started_at: chrono::Utc::now(),
             mode: sink.mode.clone(),
             load: spec.interval.map_or_else(LoadId::random, |_| spec.load),
             deletes: DeletePolicy {

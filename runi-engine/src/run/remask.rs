@@ -342,12 +342,17 @@ impl<'a> UnmaskedDataset<'a> {
             let mut unmasked = self.columns.iter();
             let found = unmasked.find(|(_, stored)| stored.name == column.name);
             if let Some(masked) = found.and_then(|(written, _)| planned.column(&written.name)) {
-                *column = StoredColumn {
+                let mut masked = StoredColumn {
                     name: column.name.clone(),
                     former_names: column.former_names.clone(),
-                    inherited_schemes: column.hash_schemes(),
                     ..masked.clone()
                 };
+                // Values that already have the mask stay as they are.
+                match column.mask {
+                    Some(_) => masked.keep_schemes_of(column),
+                    None => masked.set_input_schemes(&column.hash_schemes()),
+                }
+                *column = masked;
             }
         }
         layout

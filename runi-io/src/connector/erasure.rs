@@ -3,6 +3,7 @@
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
+use chrono::{DateTime, Utc};
 use runi_model::ir::DataLocation;
 use serde::Serialize;
 use std::fmt::Debug;
@@ -63,6 +64,18 @@ pub trait Eraser: Debug + Send + Sync {
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError>;
 
+    /// When the oldest data file was written that only earlier versions of the table need. `None`
+    /// if there is no such file, or the table has no versions.
+    ///
+    /// # Errors
+    /// When the table exists but cannot be read.
+    fn oldest_superseded_file(
+        &self,
+        _spec: &ErasureSpec<'_>,
+    ) -> Result<Option<DateTime<Utc>>, StorageError> {
+        Ok(None)
+    }
+
     /// Tells the user where the system retains deleted rows, such as in a write-ahead log.
     fn retention_note(&self, _location: &DataLocation) -> Option<&'static str> {
         None
@@ -87,10 +100,6 @@ pub struct ErasureMatches {
     /// Whether a path in the Delta log identifies the subject.
     #[serde(skip)]
     pub is_in_paths: bool,
-    /// Whether earlier versions of a Delta table may identify the subject by hashes that a reload
-    /// has since replaced, and that the filter therefore cannot match.
-    #[serde(skip)]
-    pub has_old_hashes: bool,
 }
 
 impl ErasureMatches {
@@ -99,7 +108,6 @@ impl ErasureMatches {
         self.old_rows += other.old_rows;
         self.shared_rows += other.shared_rows;
         self.is_in_paths |= other.is_in_paths;
-        self.has_old_hashes |= other.has_old_hashes;
     }
 
     /// Counts the matches of a batch, and returns the subject's own rows.

@@ -1,6 +1,7 @@
 //! The columns, key, labels and masks of stored rows.
 
 use super::{Fingerprint, StateConflict};
+use chrono::{DateTime, Utc};
 use runi_model::contract::{Mask, MaskedLabels, PrivacyLabel, UpstreamMasks};
 use runi_model::interval::Interval;
 use runi_model::ir::RecordFormat;
@@ -57,37 +58,68 @@ pub struct StoredColumn {
     /// The masks of other sinks through which all of its values have come.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_masks: Option<UpstreamMasks>,
-    /// The [hash schemes](hash_scheme) of its values other than that of `mask`: those of upstream
-    /// datasets, and those of rows that were kept when the mask or its key changed.
+    /// The hash schemes that its values may have, if upstream masks or kept rows add to that of
+    /// `mask`. Use [`StoredColumn::hash_schemes`] to get all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub inherited_schemes: BTreeSet<Fingerprint>,
+    pub schemes: BTreeSet<HashScheme>,
+    /// When the last load started that replaced values of another hash scheme. The older files of a
+    /// versioned table keep those values until a vacuum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehashed_at: Option<DateTime<Utc>>,
 }
 
-/// Identifies a `hash` or `tokenise` mask together with its [key](StoredColumn::mask_key). Two
-/// masked values are only comparable if they have the same schemes.
-#[must_use]
-pub fn hash_scheme(mask: &Mask, key: Fingerprint) -> Fingerprint {
-    Fingerprint::of([mask.name(), &key.to_string()])
+/// Identifies a sequence of `hash` and `tokenise` masks together with their
+/// [keys](StoredColumn::mask_key). Two masked values are only comparable if they have the same one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct HashScheme(Fingerprint);
+
+impl HashScheme {
+    /// The scheme after applying `mask` to values of the `input` scheme, or to unmasked ones.
+    #[must_use]
+    pub fn new(input: Option<Self>, mask: &Mask, key: Fingerprint) -> Self {
+        let input = input.map(|scheme| scheme.0.to_string()).unwrap_or_default();
+        Self(Fingerprint::of([
+            input.as_str(),
+            mask.name(),
+            &key.to_string(),
+        ]))
+    }
 }
 
 impl StoredColumn {
-    /// All [hash schemes](hash_scheme) that its values may have.
+    /// All hash schemes that its values may have.
     #[must_use]
-    pub fn hash_schemes(&self) -> BTreeSet<Fingerprint> {
-        let inherited = self.inherited_schemes.iter().copied();
-        inherited.chain(self.own_scheme()).collect()
+    pub fn hash_schemes(&self) -> BTreeSet<HashScheme> {
+        if self.schemes.is_empty() {
+            return BTreeSet::from_iter(self.masked_scheme(None));
+        }
+        self.schemes.clone()
     }
 
-    /// Records that its values may also have these [hash schemes](hash_scheme).
-    pub fn inherit_schemes(&mut self, schemes: &BTreeSet<Fingerprint>) {
-        let own = self.own_scheme();
-        let others = schemes.iter().filter(|scheme| own != Some(**scheme));
-        self.inherited_schemes.extend(others);
+    /// Records the schemes that its values have before its own mask.
+    pub fn set_input_schemes(&mut self, inputs: &BTreeSet<HashScheme>) {
+        let masked = |input: &HashScheme| self.masked_scheme(Some(*input)).unwrap_or(*input);
+        self.schemes = inputs.iter().map(masked).collect();
     }
 
-    fn own_scheme(&self) -> Option<Fingerprint> {
+    /// Records that it keeps the values of `stored`.
+    pub fn keep_schemes_of(&mut self, stored: &Self) {
+        let (own, kept) = (self.hash_schemes(), stored.hash_schemes());
+        if !kept.is_subset(&own) {
+            self.schemes = &own | &kept;
+        }
+    }
+
+    /// `None` unless it has a keyed mask whose key is known.
+    fn masked_scheme(&self, input: Option<HashScheme>) -> Option<HashScheme> {
         let mask = self.mask.as_ref().filter(|mask| mask.is_keyed())?;
-        Some(hash_scheme(mask, self.mask_key?))
+        Some(HashScheme::new(input, mask, self.mask_key?))
+    }
+
+    /// Whether its values may have a hash scheme that those of `planned` lack.
+    pub(super) fn has_other_schemes(&self, planned: &Self) -> bool {
+        !self.hash_schemes().is_subset(&planned.hash_schemes())
     }
 
     /// Whether some values may have bypassed one of the `current` upstream masks.
@@ -100,7 +132,7 @@ impl StoredColumn {
 }
 
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
-/// than the new ones, or have other [hash schemes](hash_scheme). Each has its own file or table, so
+/// than the new ones, or have another [`HashScheme`]. Each has its own file or table, so
 /// no single commit can delete them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelPendingIntervals {
@@ -376,17 +408,24 @@ impl DatasetLayout {
         })
     }
 
-    /// The names of the `planned` columns whose stored values have a [hash scheme](hash_scheme) that
-    /// the new ones lack.
-    pub(super) fn rehashed_columns<'a>(&self, planned: &'a Self) -> Vec<&'a String> {
+    /// Whether a column has a [`HashScheme`] that it lacks in `planned`.
+    pub(super) fn has_other_schemes(&self, planned: &Self) -> bool {
         let predecessor = self.predecessors();
-        let is_rehashed = |column: &&StoredColumn| {
-            predecessor(column)
-                .is_some_and(|stored| !stored.hash_schemes().is_subset(&column.hash_schemes()))
-        };
+        planned.columns.iter().any(|column| {
+            predecessor(column).is_some_and(|stored| stored.has_other_schemes(column))
+        })
+    }
 
-        let columns = planned.columns.iter().filter(is_rehashed);
-        columns.map(|column| &column.name).collect()
+    /// Sets [`StoredColumn::rehashed_at`] for a load that started at `time`, and that has replaced
+    /// the `stored` layout with this one.
+    pub(super) fn record_rehash(&mut self, stored: &Self, time: DateTime<Utc>) {
+        let predecessor = stored.predecessors();
+        for column in &mut self.columns {
+            if let Some(stored) = predecessor(column) {
+                let rehashed_at = stored.has_other_schemes(column).then_some(time);
+                column.rehashed_at = column.rehashed_at.max(stored.rehashed_at).max(rehashed_at);
+            }
+        }
     }
 
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the
@@ -431,7 +470,7 @@ impl DatasetLayout {
                 if column.mask == stored.mask {
                     column.mask_key = column.mask_key.or(stored.mask_key);
                 }
-                column.inherit_schemes(&stored.hash_schemes());
+                column.keep_schemes_of(stored);
             }
         }
 

@@ -43,7 +43,7 @@ mod write_order;
 pub use conflict::{StateConflict, StateNotice};
 pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
-pub use layout::{DatasetLayout, GeneratedKeys, LabelPendingIntervals, StoredColumn, hash_scheme};
+pub use layout::{DatasetLayout, GeneratedKeys, HashScheme, LabelPendingIntervals, StoredColumn};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
 pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
@@ -94,10 +94,6 @@ pub struct DatasetState {
     /// The labels that each masked column had before its mask, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     masked_labels: BTreeMap<String, BTreeSet<PrivacyLabel>>,
-    /// When a load last replaced the values of a column with those of another [`hash_scheme`], by its
-    /// name. The older files of a versioned table keep the earlier hashes until a vacuum.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub rehashed_at: BTreeMap<String, DateTime<Utc>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     erasure: Option<Erasure>,
     /// When an erasure last removed rows. It increases with each one and survives overwrites and

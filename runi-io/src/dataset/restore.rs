@@ -171,7 +171,7 @@ impl DatasetState {
         layout
     }
 
-    /// Sets the layout, and remembers the labels that its masks remove and the hashes that it replaces.
+    /// Sets the layout, and remembers the labels that its masks remove.
     pub(super) fn replace_layout(&mut self, next: DatasetLayout) {
         let mut masked_labels = BTreeMap::new();
         let masked = next.columns.iter().filter(|column| column.mask.is_some());
@@ -185,10 +185,6 @@ impl DatasetState {
             if !labels.is_empty() {
                 masked_labels.insert(column.name.clone(), labels);
             }
-        }
-
-        for name in self.layout.rehashed_columns(&next) {
-            self.rehashed_at.insert(name.clone(), Utc::now());
         }
 
         self.masked_labels = masked_labels;

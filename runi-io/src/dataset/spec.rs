@@ -3,6 +3,7 @@
 use super::{
     DatasetLayout, DeletePolicy, Fingerprint, GeneratedKeys, LoadId, StepDatasets, StoredColumn,
 };
+use chrono::{DateTime, Utc};
 use runi_model::contract::MaskedLabels;
 use runi_model::interval::Interval;
 use runi_model::ir::WriteMode;
@@ -111,6 +112,9 @@ pub struct DatasetSpec {
     /// this.
     #[serde(skip)]
     pub is_erasure: bool,
+    /// A time before the load has written its first file.
+    #[serde(default)]
+    pub started_at: DateTime<Utc>,
 }
 
 impl DatasetSpec {
@@ -171,6 +175,7 @@ impl DatasetSpec {
             has_other_appends: false,
             rewrites: None,
             is_erasure: false,
+            started_at: Utc::now(),
         }
     }
 

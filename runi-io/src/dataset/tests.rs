@@ -217,7 +217,8 @@ fn column(name: &str) -> StoredColumn {
         mask: None,
         mask_key: None,
         upstream_masks: None,
-        inherited_schemes: BTreeSet::new(),
+        schemes: BTreeSet::new(),
+        rehashed_at: None,
     }
 }
 

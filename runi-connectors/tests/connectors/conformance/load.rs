@@ -43,7 +43,8 @@ impl Fixture {
             mask: None,
             mask_key: None,
             upstream_masks: None,
-            inherited_schemes: BTreeSet::new(),
+            schemes: BTreeSet::new(),
+            rehashed_at: None,
         };
         let dataset = DatasetSpec {
             owner: DatasetOwner {

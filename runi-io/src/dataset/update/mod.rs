@@ -261,7 +261,12 @@ impl StateUpdate {
         self.update_incomplete_columns(before, &mut state, replaces_all_rows);
         self.update_times(before, &mut state, changes);
         state.layout = baseline.stored_layout(current, spec);
-        let layout = self.next_layout(&state.layout, current);
+        let mut layout = self.next_layout(&state.layout, current);
+        layout.record_rehash(&state.layout, spec.started_at);
+        // The last output of an earlier scheme is replaced long after the full refresh.
+        if state.label_pending.intervals != before.label_pending.intervals {
+            layout.record_rehash(&state.label_pending.layout, spec.started_at);
+        }
         state.replace_layout(layout);
         state.times.forget_sensitive(&state.layout);
         self.update_write_order(&mut state, changes);
@@ -726,7 +731,6 @@ impl StateUpdate {
             origin: None,
             layout: DatasetLayout::default(),
             masked_labels: BTreeMap::new(),
-            rehashed_at: BTreeMap::new(),
             erasure: None,
             erased_at: None,
             label_pending: LabelPendingIntervals::default(),

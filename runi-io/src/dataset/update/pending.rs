@@ -29,8 +29,9 @@ impl StateUpdate {
         let pending = &mut state.label_pending;
 
         let stored = self.baseline.stored_layout(Some(before), spec);
-        let is_rehashed = || !stored.rehashed_columns(&spec.layout).is_empty();
-        if is_refresh && (stored.has_more_labels(&spec.layout) || is_rehashed()) {
+        let differs =
+            || stored.has_more_labels(&spec.layout) || stored.has_other_schemes(&spec.layout);
+        if is_refresh && differs() {
             pending.layout = pending.layout.merged(&stored);
             for writer in before.writers.values() {
                 pending.intervals.extend(writer.intervals.keys());
