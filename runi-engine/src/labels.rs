@@ -97,37 +97,23 @@ pub(crate) struct OutputLayouts {
     pub(crate) recorded: Vec<DatasetLayout>,
 }
 
-/// Returns `None` if the state is lost. If the dataset `is_sensitive`, that includes having rows but
-/// no state at all.
+/// Finds no layouts if the state is lost.
 ///
 /// # Errors
 /// If the state cannot be read.
 pub(crate) fn output_layouts(
     location: &DataLocation,
-    is_sensitive: bool,
     options: &RunOptions,
-) -> Result<Option<OutputLayouts>, EngineError> {
-    let sink = UpstreamSink {
-        scenario: UNKNOWN_WRITER.to_owned(),
-        path: location.path.clone(),
-        alternative_path: None,
-        is_sensitive,
-        masked_labels: BTreeMap::new(),
-    };
+) -> Result<OutputLayouts, EngineError> {
     let search = RowSearch {
-        sinks: &[sink],
         is_previous_output: true,
         ..RowSearch::of_dataset(location, options)
     };
 
-    let existing = search.find(Lookup::ExistingRows)?;
-    if existing.lost.is_some() {
-        return Ok(None);
-    }
-    Ok(Some(OutputLayouts {
-        of_rows: existing.into_layouts(location)?,
+    Ok(OutputLayouts {
+        of_rows: search.find(Lookup::ExistingRows)?.into_layouts(location)?,
         recorded: search.find(Lookup::StateOnly)?.into_layouts(location)?,
-    }))
+    })
 }
 
 /// The layouts of the rows that a source would read. Empty if their state is lost.

@@ -1280,8 +1280,11 @@ fn a_table_that_adopts_rows_of_a_rotated_key_is_reported_until_it_is_reloaded_an
     assert_eq!(space.table("out/people").len(), 2);
 
     with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
-    // The files of a copy have new modification times.
-    erase_ada(&space.copied(), "b").exits(1);
+    // Copying the table would reset the modification times of its files.
+    for entry in std::fs::read_dir(space.path("out/people")).unwrap() {
+        let file = std::fs::File::open(entry.unwrap().path()).unwrap();
+        file.set_modified(std::time::SystemTime::now()).unwrap();
+    }
     erase_ada(&space, "b")
         .exits(1)
         .stdout_has(&["runi table vacuum out/people --keep 0s"]);
@@ -1423,10 +1426,36 @@ fn values_that_were_hashed_twice_are_reported_once_the_scenario_hashes_once() {
         .replace("Pseudonym", "HashedPerson");
     let space = people_with_hashes(&format!("{HASHED_PEOPLE}{copy}"));
     with_key(&space, "a", &["run"]).exits(0);
-    erase_ada(&space.copied(), "a").exits(0);
+    with_key(&space, "a", &["privacy", "erase", "Person.name=Cy"]).exits(0);
 
     let direct = copy.replace("out/people.csv", "in/people.csv");
     space.write("features/shop.dsl", format!("{HASHED_PEOPLE}{direct}"));
 
     assert_unmatchable(erase_ada(&space, "a"), "out/copy.csv");
+}
+
+#[test]
+fn a_restored_table_or_a_lost_state_of_an_interval_is_reported() {
+    let sink = "@interval(day)\n  @sink(type=delta, path=\"out/${start}\"";
+    let feature = HASHED_PEOPLE.replace("@sink(type=csv, path=\"out/people.csv\"", sink);
+    let space = people_with_hashes(&feature);
+    let run = ["run", "--start", "2026-01-01", "--end", "2026-01-01"];
+    with_key(&space, "a", &run).exits(0);
+    with_key(
+        &space,
+        "b",
+        &[&run[..], &["--full-refresh", "--yes"]].concat(),
+    )
+    .exits(0);
+
+    let restore = ["table", "restore", "out/2026-01-01", "--to", "0", "--yes"];
+    with_key(&space, "b", &restore).exits(0);
+    let vacuum = ["table", "vacuum", "out/2026-01-01", "--keep", "0s", "--yes"];
+    with_key(&space, "b", &vacuum).exits(0);
+    assert_unmatchable(erase_ada(&space, "b"), "out/*");
+
+    std::fs::remove_dir_all(space.path("out/_runi")).unwrap();
+    erase_ada(&space, "b")
+        .exits(1)
+        .stdout_has(&["the key of its hashes is unknown"]);
 }

@@ -306,12 +306,12 @@ impl Eraser for DeltaConnector {
         }
     }
 
-    fn oldest_superseded_file(
+    fn oldest_data_file(
         &self,
         spec: &ErasureSpec<'_>,
     ) -> Result<Option<DateTime<Utc>>, StorageError> {
         match self.find_table(spec)? {
-            Some(table) => table.oldest_superseded_file(),
+            Some(table) => table.oldest_data_file(),
             None => Ok(None),
         }
     }

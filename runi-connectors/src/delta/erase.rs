@@ -76,18 +76,15 @@ impl ExistingTable {
         Ok(self.hits(&self.table.wait(self.load())?, filter)?.1)
     }
 
-    /// See [`Eraser::oldest_superseded_file`](runi_io::connector::Eraser::oldest_superseded_file).
-    pub(crate) fn oldest_superseded_file(&self) -> Result<Option<DateTime<Utc>>, StorageError> {
+    /// See [`Eraser::oldest_data_file`](runi_io::connector::Eraser::oldest_data_file).
+    pub(crate) fn oldest_data_file(&self) -> Result<Option<DateTime<Utc>>, StorageError> {
         let table = self.table.wait(self.load())?;
-        let state = table.snapshot().map_err(|error| self.table.failed(error))?;
-        let current: BTreeSet<String> = list(state).into_iter().map(|file| file.name).collect();
+        let stored = self.table.wait(objects(&table))?;
 
-        let mut stored = self.table.wait(objects(&table))?;
-        stored.retain(|object| {
-            let name = object.location.as_ref();
-            is_data_file(name) && !current.contains(name)
-        });
-        Ok(stored.iter().map(creation_time).min())
+        let files = stored
+            .iter()
+            .filter(|it| is_data_file(it.location.as_ref()));
+        Ok(files.map(creation_time).min())
     }
 
     /// Erases the matching rows. Every step can be repeated after a crash, because old files are

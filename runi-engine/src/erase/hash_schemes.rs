@@ -5,6 +5,7 @@
 
 use super::datasets::ErasureDatasets;
 use super::flow::{ColumnId, trace};
+use super::matcher::MatchObservations;
 use super::report::ErasureTargetKind;
 use super::stores::ErasureStore;
 use super::targets::{ErasureTarget, SearchedColumn};
@@ -134,6 +135,7 @@ impl ExternalSchemes {
 /// If a mask key is missing, or the target or its state cannot be read.
 pub(super) fn describe_unmatchable(
     target: &ErasureTarget<'_>,
+    observations: &MatchObservations,
     external: &ExternalSchemes,
     options: &RunOptions,
 ) -> Result<Option<String>, EngineError> {
@@ -143,13 +145,15 @@ pub(super) fn describe_unmatchable(
         return Ok(None);
     };
 
+    let stored = output_layouts(&sink.dataset_location(), options)?;
     let is_hashed = target.columns().any(|it| !it.form.keyed.is_empty());
-    let Some(stored) = output_layouts(&sink.dataset_location(), is_hashed, options)? else {
+    let needs_state = is_hashed && observations.is_populated && !target.location.only_appends();
+    if needs_state && stored.recorded.is_empty() {
         let problem = "its state is missing or damaged, so the key of its hashes is unknown; \
              restore the state, or remove the person from the sources, and reload this output with \
              `--full-refresh`";
-        return Ok(is_hashed.then(|| problem.to_owned()));
-    };
+        return Ok(Some(problem.to_owned()));
+    }
 
     let (mut unmatchable, mut rehashed_at) = (BTreeSet::new(), None);
     for column in target.columns() {
@@ -179,7 +183,7 @@ pub(super) fn describe_unmatchable(
     }
 }
 
-/// Names a table whose earlier versions predate the load that replaced its hashes.
+/// Names a table with data files that predate the load that replaced its hashes.
 fn describe_old_versions(
     target: &ErasureTarget<'_>,
     rehashed_at: DateTime<Utc>,
@@ -187,11 +191,12 @@ fn describe_old_versions(
 ) -> Result<Option<String>, EngineError> {
     for store in ErasureStore::all(target, options)? {
         // The names of data files only have milliseconds.
-        let oldest = store.oldest_superseded_file()?;
+        let oldest = store.oldest_data_file()?;
         if oldest.is_some_and(|time| time.timestamp_millis() < rehashed_at.timestamp_millis()) {
             return Ok(Some(format!(
                 "earlier versions may have the person's hashes from another mask key or mask; \
-                 `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                 `runi table vacuum {} --keep 0s` shows how to delete those versions; if one of \
+                 them was restored, reload the table first",
                 shell_word(store.path())
             )));
         }

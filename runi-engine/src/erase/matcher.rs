@@ -50,6 +50,8 @@ pub(super) struct MatchObservations {
     /// Whether a row has one of the subject's keys, but a different or null value in the subject
     /// field.
     pub(super) has_other_subject: bool,
+    /// Whether the target has any row, whoever it belongs to.
+    pub(super) is_populated: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
     /// Descriptions of columns and stages that contain the subject, but were removed from their
@@ -259,6 +261,7 @@ impl ErasureFilter for SubjectMatcher {
             return Err(StorageError::Interrupted);
         }
 
+        self.observations.is_populated |= batch.num_rows() > 0;
         let mut verdicts = Vec::with_capacity(batch.num_rows());
         for row in 0..batch.num_rows() {
             let cell = |name: &str| {

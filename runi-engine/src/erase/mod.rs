@@ -689,7 +689,7 @@ impl Erasure<'_> {
             let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
                 self.remove(target, waits_for.as_deref())?;
-                describe_unmatchable(target, external, self.options)
+                describe_unmatchable(target, &observations, external, self.options)
             });
             let problem = match unmatchable {
                 Ok(None) => continue,

@@ -179,10 +179,10 @@ impl<'a> ErasureStore<'a> {
         Ok(erased)
     }
 
-    /// See [`Eraser::oldest_superseded_file`].
-    pub(super) fn oldest_superseded_file(&self) -> Result<Option<DateTime<Utc>>, EngineError> {
+    /// See [`Eraser::oldest_data_file`].
+    pub(super) fn oldest_data_file(&self) -> Result<Option<DateTime<Utc>>, EngineError> {
         match self.eraser()? {
-            Some(eraser) => Ok(eraser.oldest_superseded_file(&self.spec(&|| Ok(())))?),
+            Some(eraser) => Ok(eraser.oldest_data_file(&self.spec(&|| Ok(())))?),
             None => Ok(None),
         }
     }

@@ -64,12 +64,12 @@ pub trait Eraser: Debug + Send + Sync {
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError>;
 
-    /// When the oldest data file was written that only earlier versions of the table need. `None`
-    /// if there is no such file, or the table has no versions.
+    /// When the oldest data file of any version of the table was written. `None` if it has no files
+    /// or no versions.
     ///
     /// # Errors
     /// When the table exists but cannot be read.
-    fn oldest_superseded_file(
+    fn oldest_data_file(
         &self,
         _spec: &ErasureSpec<'_>,
     ) -> Result<Option<DateTime<Utc>>, StorageError> {

@@ -263,10 +263,6 @@ impl StateUpdate {
         state.layout = baseline.stored_layout(current, spec);
         let mut layout = self.next_layout(&state.layout, current);
         layout.record_rehash(&state.layout, spec.started_at);
-        // The last output of an earlier scheme is replaced long after the full refresh.
-        if state.label_pending.intervals != before.label_pending.intervals {
-            layout.record_rehash(&state.label_pending.layout, spec.started_at);
-        }
         state.replace_layout(layout);
         state.times.forget_sensitive(&state.layout);
         self.update_write_order(&mut state, changes);
