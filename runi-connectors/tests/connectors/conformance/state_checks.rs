@@ -297,7 +297,10 @@ pub(super) fn a_changed_mask_is_rejected_if_rows_are_kept(fixture: &Fixture) {
             assert_eq!(load.rejection(), "E0840");
         } else {
             load.run();
-            assert_eq!(fixture.stored().state.unwrap().layout, load.dataset.layout);
+
+            let mut expected = load.dataset.layout.clone();
+            expected.columns[1].rehashed_at = Some(load.dataset.started_at);
+            assert_eq!(fixture.stored().state.unwrap().layout, expected);
         }
     }
 }
