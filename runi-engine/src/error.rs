@@ -245,6 +245,12 @@ impl EngineError {
         }
     }
 
+    /// Whether a retry would fail in the same way, because the data, the workspace or the binary
+    /// has to change first.
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.category() == ErrorCategory::Data || self.code() == run::MISSING_FEATURE.id
+    }
+
     /// Like [`StorageError::io`].
     pub fn io(
         action: &'static str,

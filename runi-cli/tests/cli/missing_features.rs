@@ -11,6 +11,12 @@ takes = ["text string"]
 gives = "string"
 "#;
 
+const CONNECTIONS: &str = r#"
+[env.dev.connections]
+db = { url = "mysql://ann@127.0.0.1:1/shop" }
+bus = { url = "kafka://127.0.0.1:1" }
+"#;
+
 fn assert_needs(feature: &str, is_enabled: bool, result: CommandResult) {
     let output = format!("{}{}", result.stdout, result.stderr);
     assert_eq!(output.contains("E0830"), !is_enabled, "{output}");
@@ -26,11 +32,6 @@ fn assert_needs(feature: &str, is_enabled: bool, result: CommandResult) {
 #[test]
 fn connectors_need_their_features() {
     const CSV: &str = r#"type=csv, path="out/rows.csv""#;
-    const CONNECTIONS: &str = r#"
-[env.dev.connections]
-db = { url = "mysql://ann@127.0.0.1:1/shop" }
-bus = { url = "kafka://127.0.0.1:1" }
-"#;
 
     for (feature, is_enabled, arguments) in [
         ("kafka", cfg!(feature = "kafka"), "connection=bus, topic=t"),
@@ -48,6 +49,52 @@ bus = { url = "kafka://127.0.0.1:1" }
         space.runi(&["check"]).exits(0);
         assert_needs(feature, is_enabled, space.runi(&["run"]));
     }
+}
+
+#[cfg(not(feature = "kafka"))]
+#[test]
+fn a_run_does_not_retry_a_missing_feature() {
+    let sink = (
+        r#"@sink(type=csv, path="out/rows.csv""#,
+        "@retry(times=2, backoff=1ms)\n  @sink(type=kafka, connection=bus, topic=t",
+    );
+    let space = Space::rows_with("id,name\n1,a\n", &[sink]);
+    space.write("Runi.toml", space.text("Runi.toml") + CONNECTIONS);
+
+    assert_needs("kafka", false, space.runi(&["run"]));
+    assert_eq!(space.records().len(), 1);
+}
+
+#[cfg(not(feature = "kafka"))]
+#[test]
+fn a_stream_does_not_retry_a_missing_feature() {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+
+    const STREAM: &str = r#"Feature: Copy
+
+Scenario: Copy
+  @source(type=kafka, connection=bus, topic=rows, contract=Row) as rows
+  @sink(type=delta, path="out/rows", mode=append)
+"#;
+
+    let space = Space::rows("");
+    space.write("Runi.toml", space.text("Runi.toml") + CONNECTIONS);
+    space.write("features/copy.dsl", STREAM);
+
+    let mut command = space.command(&["run", "--follow", "--format", "json"]);
+    command.stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().unwrap();
+
+    // Each attempt prints a line, and a stream that retries would never exit.
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let attempts: Vec<String> = lines.take(2).map(Result::unwrap).collect();
+    if attempts.len() > 1 {
+        child.kill().unwrap();
+    }
+
+    assert_eq!(child.wait().unwrap().code(), Some(4), "{attempts:?}");
+    assert!(attempts[0].contains("E0830"), "{attempts:?}");
 }
 
 #[test]

@@ -438,6 +438,7 @@ fn retry_delay(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Opti
     // A lost slice is never restarted.
     let is_transient = outcome.error.as_ref().is_some_and(|error| {
         error.category() == ErrorCategory::Environment
+            && !error.is_permanent()
             && !matches!(error, EngineError::SliceLost { .. })
     });
     if !is_transient {

@@ -116,11 +116,9 @@ pub fn follow_watched(
         match stream.step(TICK, &mut |_| {}) {
             Some(outcome) if outcome.record.status == RunStatus::Interrupted => break,
             Some(outcome) if outcome.record.status == RunStatus::Failed => {
-                let category = outcome
-                    .error
-                    .as_ref()
-                    .map_or(ErrorCategory::Data, EngineError::category);
-                if category == ErrorCategory::Data {
+                let error = outcome.error.as_ref();
+                if error.is_none_or(EngineError::is_permanent) {
+                    let category = error.map_or(ErrorCategory::Data, EngineError::category);
                     on_batch(outcome, None);
                     return Some(category);
                 }
