@@ -20,14 +20,14 @@ impl NodeRegistry {
             .ok_or_else(|| Status::not_found(format!("the cluster has no node `{name}`")))
     }
 
-    /// The Raft id of a server, after checking that a quorum remains without it.
-    async fn removable_server(&self, name: &str, node: &NodeRecord) -> Result<Option<u64>, Status> {
+    /// Checks that a quorum remains without a node.
+    async fn check_removable(&self, name: &str, node: &NodeRecord) -> Result<(), Status> {
         // A server that joined but never started is not in the Raft group.
         let Some(id) = node
             .raft_id
             .filter(|id| self.barn.servers().addresses.contains_key(id))
         else {
-            return Ok(None);
+            return Ok(());
         };
         if self.barn.servers().addresses.len() < 2 {
             return Err(Status::failed_precondition(
@@ -47,7 +47,7 @@ impl NodeRegistry {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        Ok(Some(id))
+        Ok(())
     }
 
     /// Removes a node from the registry and the Raft group. A server knows the cluster's keys, so they
@@ -55,7 +55,10 @@ impl NodeRegistry {
     pub(crate) async fn remove_node(&self, name: &str, by: &str) -> Result<(), Status> {
         self.barn.catch_up().await?;
         let (node, _) = self.registered_node(name)?;
-        if let Some(id) = self.removable_server(name, &node).await? {
+        self.check_removable(name, &node).await?;
+
+        // A server that is not in the Raft group yet may be about to join it.
+        if let Some(id) = node.raft_id {
             // A leader that removed itself could not update the registry afterwards.
             if id == self.barn.servers().own {
                 self.barn.transfer_leadership().await;
@@ -84,7 +87,7 @@ impl NodeRegistry {
         let (node, _) = self.registered_node(name)?;
         if !node.is_drained {
             // Check first, so that a server that cannot leave is not drained.
-            self.removable_server(name, &node).await?;
+            self.check_removable(name, &node).await?;
             self.drain(name, true, name).await?;
         }
         let queue = active_runs(&self.barn)?;

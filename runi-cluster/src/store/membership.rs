@@ -4,18 +4,32 @@
 //! [Ongaro's dissertation](https://github.com/ongardie/dissertation). Joint consensus needs a second
 //! entry. If a failover or a canceled request prevented it, every election would still need a
 //! majority of the old voters, so three servers could not survive the loss of one.
+//!
+//! Each change is conditional on the configuration that it read. A removal first bars its server, so
+//! a concurrent admission either sees that, or conflicts with the removal's log entry.
 
 use super::{Barn, BarnError, QUORUM_TIMEOUT, Raft, RaftTypes, other, peers};
 use openraft::alias::StoredMembershipOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{BasicNode, ChangeMembers, EntryPayload, Membership, Precondition, RaftMetrics};
+use openraft::{BasicNode, EntryPayload, Membership, Precondition, RaftMetrics};
 use runi_http::RetryPolicy;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tonic::Code;
 
 type Configuration = StoredMembershipOf<RaftTypes>;
+
+/// The servers that this server has begun to remove while it was the leader. The registry only
+/// rejects them once their removal is complete.
+#[derive(Clone, Default)]
+pub(super) struct RemovedServers(Arc<Mutex<BTreeSet<u64>>>);
+
+impl RemovedServers {
+    fn ids(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl Barn {
     /// Joins the Raft group as a voter, or updates this server's address.
@@ -66,7 +80,7 @@ impl Barn {
     /// Asks each server in turn, until one is the leader. Fails only if retrying is pointless.
     async fn request_admission(&self, address: &str, known: &[String]) -> Result<(), BarnError> {
         if self.is_leader()
-            && let Err(error) = admit(&self.raft, self.id, address).await
+            && let Err(error) = admit(&self.raft, &self.removed, self.id, address).await
         {
             tracing::debug!(%error, "the new address is not stored yet");
         }
@@ -85,14 +99,18 @@ impl Barn {
         Ok(())
     }
 
-    /// Removes a voter or a learner from the Raft group. Its id must never be reused.
+    /// Removes a voter or a learner from the Raft group, or keeps a server from joining it. Its id
+    /// must never be reused.
     ///
     /// # Errors
     ///
     /// When this server is not the leader.
     pub(crate) async fn remove(&self, id: u64) -> Result<(), BarnError> {
         self.check_disk_space()?;
-        change_configuration(&self.raft, |voters, nodes| {
+        self.removed.ids().insert(id);
+
+        let current = latest_configuration(&self.raft);
+        change_configuration(&self.raft, &current, |voters, nodes| {
             voters.remove(&id);
             nodes.remove(&id);
         })
@@ -101,30 +119,31 @@ impl Barn {
 }
 
 /// Adds a voter or updates its address. Only the leader can do this.
-pub(super) async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), BarnError> {
-    let node = BasicNode::new(address);
+pub(super) async fn admit(
+    raft: &Raft,
+    removed: &RemovedServers,
+    id: u64,
+    address: &str,
+) -> Result<(), BarnError> {
     let configuration = latest_configuration(raft);
+    if removed.ids().contains(&id) {
+        return Err(BarnError::unavailable("the server is being removed"));
+    }
 
-    match address_of(&configuration, id) {
-        Some(known) if known == address => {}
-        Some(_) => {
-            let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
-            raft.change_membership(change, true)
-                .await
-                .map_err(BarnError::unavailable)?;
-        }
-        None => {
-            raft.add_learner(id, node, true)
-                .await
-                .map_err(BarnError::unavailable)?;
-        }
+    if address_of(&configuration, id) != Some(address) {
+        change_configuration(raft, &configuration, |_, nodes| {
+            nodes.insert(id, BasicNode::new(address));
+        })
+        .await?;
     }
 
     if is_voter(&configuration, id) {
         return Ok(());
     }
     wait_for_replication(raft, id).await?;
-    change_configuration(raft, |voters, _| {
+
+    // This fails if the learner was removed meanwhile, because a voter needs an address.
+    change_configuration(raft, &latest_configuration(raft), |voters, _| {
         voters.insert(id);
     })
     .await
@@ -146,12 +165,13 @@ async fn wait_for_replication(raft: &Raft, learner: u64) -> Result<(), BarnError
     replicated.map(drop).map_err(BarnError::unavailable)
 }
 
-/// Commits a configuration with at most one voter more or less. Fails after a concurrent change.
+/// Commits a configuration with at most one voter more or less. Fails unless `current` is still in
+/// effect.
 async fn change_configuration(
     raft: &Raft,
+    current: &Configuration,
     change: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, BasicNode>),
 ) -> Result<(), BarnError> {
-    let current = latest_configuration(raft);
     let mut voters = current.membership().voter_ids().collect();
     let nodes = current.membership().nodes();
     let mut nodes = nodes.map(|(id, node)| (*id, node.clone())).collect();
@@ -286,7 +306,7 @@ mod tests {
             // Each request is canceled as soon as it has proposed its first log entry.
             while !is_voter(&committed_configuration(&three.barn.raft), 3) {
                 let leader = leader(&[&one, &two]).await;
-                admit(&leader.barn.raft, 3, &three.address).now_or_never();
+                admit(&leader.barn.raft, &leader.barn.removed, 3, &three.address).now_or_never();
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
 
@@ -298,12 +318,47 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_is_removed_while_it_joins_stays_out() {
+        runtime().block_on(async {
+            let ca = CertificateAuthority::generate().unwrap();
+            let one = Server::start(&ca, 1).await;
+            let barn = &one.barn;
+
+            // Each removal starts at a later point of the admission.
+            for (id, delay) in (2..).zip([0, 1, 2, 4, 8, 16, 32]) {
+                let joining = Server::start(&ca, id).await;
+                let admission = || admit(&barn.raft, &barn.removed, id, &joining.address);
+                let removal = async {
+                    tokio::time::sleep(Duration::from_millis(delay)).await;
+                    while barn.remove(id).await.is_err() {
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                    }
+                };
+
+                tokio::select! {
+                    biased;
+                    () = removal => {}
+                    () = admission().then(|_| std::future::pending()) => {}
+                }
+                admission().await.unwrap_err();
+
+                barn.commit(Transaction::default()).await.unwrap();
+                assert_eq!(Vec::from_iter(barn.servers().addresses.into_keys()), [1]);
+                joining.barn.close().await;
+            }
+            barn.close().await;
+        });
+    }
+
+    #[test]
     fn an_unreachable_server_does_not_become_a_voter_and_can_be_removed() {
         runtime().block_on(async {
             let ca = CertificateAuthority::generate().unwrap();
             let server = Server::start(&ca, 1).await;
             let barn = &server.barn;
-            admit(&barn.raft, 2, "127.0.0.1:1").await.unwrap_err();
+            admit(&barn.raft, &barn.removed, 2, "127.0.0.1:1")
+                .await
+                .unwrap_err();
             assert_eq!(barn.servers().addresses.len(), 2);
 
             barn.remove(2).await.unwrap();

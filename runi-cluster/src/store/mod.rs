@@ -136,6 +136,7 @@ pub(crate) struct Barn {
     id: u64,
     directory: Arc<Path>,
     service: RaftService,
+    removed: membership::RemovedServers,
     network: peers::PeerNetwork,
     disk: Arc<DiskReserve>,
     /// The last reported disk status of each peer.
@@ -201,13 +202,21 @@ impl Barn {
                 .map_err(other)?;
         }
 
-        let service = RaftService::new(id, raft.clone(), directory.to_owned(), Arc::clone(&disk));
+        let removed = membership::RemovedServers::default();
+        let service = RaftService::new(
+            id,
+            raft.clone(),
+            directory.to_owned(),
+            Arc::clone(&disk),
+            removed.clone(),
+        );
         Ok(Self {
             raft,
             state,
             id,
             directory: directory.into(),
             service,
+            removed,
             network,
             disk,
             disk_statuses: Arc::default(),

@@ -1,6 +1,7 @@
 //! The server side of the Raft transport in [`super::peers`].
 
 use super::disk::DiskReserve;
+use super::membership::{RemovedServers, admit};
 use super::peers::{
     ADMIT, APPEND, APPEND_STREAM, BytesCodec, DISK_STATUS, PRE_VOTE, RECEIVED, SENT_FORMAT,
     SNAPSHOT, TARGET, TRANSFER, VOTE, decode, encode, internal, unavailable,
@@ -35,17 +36,25 @@ pub(crate) struct RaftService {
     raft: Raft,
     directory: PathBuf,
     disk: Arc<DiskReserve>,
+    removed: RemovedServers,
 }
 
 type ResponseStream = BoxStream<'static, Result<Bytes, Status>>;
 
 impl RaftService {
-    pub(super) fn new(id: u64, raft: Raft, directory: PathBuf, disk: Arc<DiskReserve>) -> Self {
+    pub(super) fn new(
+        id: u64,
+        raft: Raft,
+        directory: PathBuf,
+        disk: Arc<DiskReserve>,
+        removed: RemovedServers,
+    ) -> Self {
         Self {
             id,
             raft,
             directory,
             disk,
+            removed,
         }
     }
 
@@ -84,7 +93,7 @@ impl RaftService {
             ADMIT => {
                 let (id, address): (u64, String) = decode(&message)?;
                 encode(
-                    &super::membership::admit(raft, id, &address)
+                    &admit(raft, &self.removed, id, &address)
                         .await
                         .map_err(unavailable)?,
                 )
