@@ -167,7 +167,10 @@ fn keep_last_key<'a>(spec: &SourceSpec<'a>) -> Option<&'a UniqueKey> {
 /// with the stored row, so the contracts have to choose between them, as they do in a full run.
 pub(super) fn looks_up_appends(spec: &SourceSpec<'_>) -> bool {
     let last_row_wins = keep_last_key(spec).is_some_and(|key| key.order.is_none());
-    !last_row_wins && ordered_sinks(spec).is_some_and(|sinks| sinks.has_replica)
+    let has_replica = spec.location.shape.deleted.is_some()
+        || ordered_sinks(spec).is_some_and(|sinks| sinks.has_replica);
+
+    has_replica && !last_row_wins
 }
 
 /// The files with the net changes. A file with added and deleted rows appears twice.

@@ -111,6 +111,18 @@ def test_a_replica_equals_its_source_after_random_changes(
     replica.assert_catches_up()
 
 
+def test_an_appended_duplicate_is_no_update(runi, tmp_path):
+    replica = Replica(runi, tmp_path)
+    replica.put(range(3), configuration=FEED)
+    replica.assert_catches_up()
+
+    write_deltalake(tmp_path / "t", rows([1], "duplicate"), mode="append")
+
+    replica.assert_fails("has a new row with the key of an earlier one")
+    replica.table().delete("v = 'duplicate'")
+    replica.assert_catches_up()
+
+
 def test_a_delete_is_never_ignored(runi, tmp_path):
     replica = Replica(runi, tmp_path, "", "mode=merge")
     replica.put(range(3), configuration=FEED)
@@ -298,7 +310,6 @@ def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed):
     replica.put(range(3), configuration=FEED)
     replica.run("run")
     write_deltalake(tmp_path / "t", rows([1], "newer"), mode="append")
-    replica.run("run")
 
     replica.table().update(
         new_values={"part": 9}, predicate=f"id = 1 and v = '{removed}'"
