@@ -420,6 +420,18 @@ fn a_json_path_operator_is_not_a_comment() {
 }
 
 #[test]
+fn an_unsupported_json_operator_is_an_error_and_not_a_comment() {
+    for operation in ["#>> array['a']", "#> name", "#- '{a}'"] {
+        let space = files();
+        let query = format!("select json('{{}}') {operation} as v\n  from names");
+
+        let result = repl(&space, &["names.csv"], &[&query]);
+
+        assert_eq!(result.code, Some(1), "{operation}: {}", result.stdout);
+    }
+}
+
+#[test]
 fn an_overflow_names_its_sum() {
     let query = "select sum(9223372036854775807 - id) as total from trades";
 

@@ -23,11 +23,18 @@ pub fn unquote(text: &str) -> String {
     out
 }
 
-/// Whether the text begins with a `#` that is not an operator, as in `payload #>> '{items,0}'`.
+/// Whether the text begins with a `#` that is not one of PostgreSQL's JSON operators: `#>`, `#>>`, or
+/// `#-` before a path. As a comment, an operator would silently drop the rest of its expression.
 #[must_use]
 pub fn begins_comment(text: &str) -> bool {
-    let operand = text.strip_prefix("#>>").or(text.strip_prefix("#>"));
-    text.starts_with('#') && !operand.is_some_and(|it| it.trim_start_matches(' ').starts_with('\''))
+    let is_path = |operand: &str| {
+        let operand = operand.trim_start_matches(' ');
+        let start = operand.get(.."array[".len()).unwrap_or_default();
+        operand.starts_with('\'') || start.eq_ignore_ascii_case("array[")
+    };
+    let is_operator = text.starts_with("#>") || text.strip_prefix("#-").is_some_and(is_path);
+
+    text.starts_with('#') && !is_operator
 }
 
 /// Removes the comment and the whitespace at the end of a line.
