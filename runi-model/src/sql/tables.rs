@@ -142,8 +142,10 @@ struct Scope {
     expects_name: bool,
     /// Whether the brackets enclose the query of a common table expression.
     is_cte: bool,
-    /// The common table expression that is being defined. Its own query cannot see it.
+    /// The common table expression that is being defined. Its own query cannot see it, unless it is
+    /// recursive.
     next_cte: Option<String>,
+    is_recursive: bool,
     ctes: Vec<String>,
 }
 
@@ -183,8 +185,12 @@ impl Scope {
             }
             ("from", Clause::From) if expected_name => self.expects_name = true,
             ("values", Clause::From) if expected_name => self.clause = Clause::None,
-            ("recursive", Clause::With) | ("lateral", Clause::From) if expected_name => {
-                self.expects_name = true;
+            ("recursive", Clause::With) if expected_name => {
+                (self.is_recursive, self.expects_name) = (true, true);
+            }
+            ("lateral", Clause::From) if expected_name => self.expects_name = true,
+            (_, Clause::With) if expected_name && self.is_recursive => {
+                self.ctes.extend(token.name())
             }
             (_, Clause::With) if expected_name => self.next_cte = token.name(),
             (_, Clause::From) if expected_name => return token.name(),
@@ -231,6 +237,10 @@ mod tests {
                 "Order $lookup",
             ),
             ("with a as (select * from a) select * from a", "a"),
+            (
+                "with recursive r as (select * from a union all select * from r) select * from r",
+                "a",
+            ),
             (
                 "with x (i, j) as (select * from a), y as (select * from x) select * from y, b",
                 "a b",
