@@ -22,7 +22,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerContext};
 use datafusion::sql::planner::{ParserOptions, SqlToRel};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// A table that a query can read, with its name.
 pub(crate) type PlannerView = (String, Arc<dyn TableSource>);
@@ -98,7 +98,13 @@ impl ContextProvider for SqlContext<'_> {
     }
 
     fn options(&self) -> &ConfigOptions {
-        &self.engine.options
+        static OPTIONS: LazyLock<ConfigOptions> = LazyLock::new(|| {
+            let mut options = ConfigOptions::default();
+            // `inherit_order` removes the sorts that the outer query does not depend on.
+            options.sql_parser.enable_subquery_sort_elimination = false;
+            options
+        });
+        &OPTIONS
     }
 
     fn udf_names(&self) -> Vec<String> {

@@ -143,12 +143,14 @@ fn results_are_only_null_if_an_input_is_null() {
         "case when email is null then 'none' else email end",
         "case when quantity > 1 then quantity else 0 end",
         "concat(email, 'x')",
+        "md5(concat_ws('-', email, trade_id))",
         "email is not distinct from 'x'",
         "cast(traded_at as date)",
     ];
     for sql in never {
         assert!(!typed(sql).nullable, "{sql}");
     }
+    assert!(typed("concat_ws(email, 'a', 'b')").nullable);
 }
 
 #[test]

@@ -104,6 +104,8 @@ impl NullabilityScope<'_> {
                 Some(args.all(|arg| self.nullable(arg, known)))
             }
             "concat" | "now" | "current_date" | "current_time" | "random" | "uuid" => Some(false),
+            // It skips the null values after its separator.
+            "concat_ws" => Some(args.next().is_none_or(|it| self.nullable(it, known))),
             name if null_only_from_arguments(name) => {
                 Some(args.any(|arg| self.nullable(arg, known)))
             }

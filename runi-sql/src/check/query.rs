@@ -32,6 +32,7 @@ use crate::rewrite::memberships::unsupported_membership;
 use crate::rewrite::outer_types::with_final_outer_types;
 use crate::rewrite::set_operations::number_copies;
 use crate::rewrite::sort_columns::order_sort_columns;
+use crate::rewrite::subquery_order::inherit_order;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
@@ -361,7 +362,7 @@ fn plan_ast(
                 .planner()
                 .sql_statement_to_plan(statement)?,
         )?;
-        let plan = order_sort_columns(plan)?;
+        let plan = inherit_order(order_sort_columns(plan)?)?;
         reject_equal_names(&plan)?;
         reject_correlated_recursion(&plan)?;
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)

@@ -197,6 +197,12 @@ fn normalize_literals(
                 }
             }
         }
+        // DataFusion's `base64` omits the padding of RFC 4648.
+        ("encode", [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(format))])
+            if string_of(format).is_some_and(|it| it.eq_ignore_ascii_case("base64")) =>
+        {
+            *format = string("base64pad");
+        }
         // `.` also matches a line break. DuckDB does not have these functions.
         (
             "regexp_match" | "regexp_substr",
@@ -346,6 +352,16 @@ pub(super) fn json_path(
         let message = format!("the keys of `{name}` must be string literals");
         return expander.reject(span, message, "use `->` and `->>` for computed keys");
     };
+
+    // In a JSON Pointer, a negative index would select nothing.
+    let is_negative = |key: &&&Expr| {
+        string_of(key).is_some_and(|key| key.parse::<i64>().is_ok_and(i64::is_negative))
+    };
+    if let Some(index) = keys.iter().find(is_negative) {
+        let message = format!("{index} is ambiguous in this path: it may be a key or an index");
+        let help = "use `->` and `->>`, as in `value -> 'items' ->> -1`";
+        return expander.reject(span, message, help);
+    }
 
     // DuckDB passes a whole path.
     let path = match keys {

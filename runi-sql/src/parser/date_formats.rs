@@ -15,7 +15,7 @@ const PATTERNS: &[(&str, &str)] = &[
     ("IYYY", "G"), ("IW", "V"), ("IDDD", ""), ("ID", "u"), ("I", ""),
     ("MONTH", "B"), ("MON", "b"), ("MM", "m"), ("MI", "M"), ("MS", "3f"),
     ("DAY", "A"), ("DY", "a"), ("DDD", "j"), ("DD", "d"), ("D", ""),
-    ("HH24", "H"), ("HH12", "I"), ("HH", "I"), ("SSSS", ""), ("SS", "S"), ("US", "6f"),
+    ("HH24", "H"), ("HH12", "I"), ("HH", "I"), ("SSSSS", ""), ("SSSS", ""), ("SS", "S"), ("US", "6f"),
     ("AM", "p"), ("PM", "p"), ("Q", "q"),
     ("A.M.", ""), ("P.M.", ""), ("A.", ""), ("P.", ""), ("B.", ""), ("AD", ""), ("BC", ""), ("CC", ""), ("FF", ""), ("FX", ""),
     ("J", ""), ("OF", ""), ("RM", ""), ("SP", ""), ("TH", ""), ("TM", ""), ("TZ", ""), ("WW", ""), ("W", ""),
@@ -28,6 +28,7 @@ const COMPUTED: &[(&str, &str, usize)] = &[
     ("D", "dayofweek($time) + 1", 1),
     ("J", "date_diff('day', date '2000-01-01', $time) + 2451545", 7),
     ("SSSS", "hour($time) * 3600 + minute($time) * 60 + second($time)", 1),
+    ("SSSSS", "hour($time) * 3600 + minute($time) * 60 + second($time)", 1),
     ("W", "(day($time) + 6) // 7", 1),
     ("WW", "(dayofyear($time) + 6) // 7", 2),
 ];

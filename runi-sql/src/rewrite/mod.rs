@@ -22,6 +22,7 @@ pub(crate) mod set_operations;
 pub(crate) mod shifted_sums;
 pub(crate) mod small_groups;
 pub(crate) mod sort_columns;
+pub(crate) mod subquery_order;
 pub(crate) mod truth_tests;
 pub(crate) mod window_filters;
 pub(crate) mod window_keys;

@@ -1,13 +1,14 @@
 //! Resolves the columns in expressions, including
 //! [lateral aliases](https://duckdb.org/docs/stable/sql/dialect/friendly_sql#query-features).
 
-use super::Resolver;
 use super::row_membership::TruthUse;
 use super::scope::{quoted, respell};
+use super::{Resolver, single_ident};
 use crate::parser::calls::call_with;
 use crate::parser::template::{Rewritten, string};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, Ident, Query, VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, Query, Spanned, VisitMut, VisitorMut,
 };
 use runi_model::sql::SqlError;
 use std::ops::ControlFlow;
@@ -89,6 +90,37 @@ impl Resolver<'_, '_> {
         Some(call_with("named_struct", name.span, fields))
     }
 
+    /// Replaces each argument `table.*` with the table's row. The planner would treat it like `*`.
+    fn row_arguments(&self, call: &mut Function) -> Rewritten<()> {
+        let FunctionArguments::List(list) = &mut call.args else {
+            return Ok(());
+        };
+
+        for argument in &mut list.args {
+            let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = argument else {
+                continue;
+            };
+            let span = name.span();
+            let table = single_ident(name).filter(|table| !self.is_padded(table));
+
+            let Some(row) = table.and_then(|table| self.whole_row(table)) else {
+                let message = format!("`{name}.*` is not supported as an argument here");
+                let help = "after an outer join, use a column that is never null, such as the join \
+                     key; otherwise, give each column of the table a name";
+                return self.expander.reject(span, message, help);
+            };
+            *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
+        }
+        Ok(())
+    }
+
+    /// Whether a table can be missing from a row. Its columns cannot tell that from a row of nulls.
+    fn is_padded(&self, name: &Ident) -> bool {
+        let mut scopes = self.scopes.iter().rev();
+        let found = scopes.find_map(|it| Some((it, it.relation(&mut name.clone())?)));
+        found.is_some_and(|(scope, relation)| scope.padded.contains(&relation.name))
+    }
+
     /// Resolves `table.column` or `column.field`. Returns whether `first` is a table.
     fn qualified(&self, first: &mut Ident, second: &mut Ident) -> bool {
         for scope in self.scopes.iter().rev() {
@@ -165,6 +197,7 @@ impl ExprResolver<'_, '_, '_> {
                 };
                 self.resolver.qualified(first, second);
             }
+            Expr::Function(call) => self.resolver.row_arguments(call)?,
             Expr::InSubquery { .. } => self.resolver.row_membership(expr, TruthUse::Value)?,
             _ => {}
         }

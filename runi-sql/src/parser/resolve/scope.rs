@@ -39,6 +39,8 @@ pub(super) struct Scope {
     pub(super) common: Vec<String>,
     /// The relations that are calls with one column. As a value, such a name is that column and not a row.
     pub(super) scalar_functions: Vec<String>,
+    /// The relations that an outer join pads with nulls.
+    pub(super) padded: Vec<String>,
 }
 
 impl Scope {

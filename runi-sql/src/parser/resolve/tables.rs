@@ -28,6 +28,7 @@ impl Resolver<'_, '_> {
             if std::mem::take(&mut join.global) {
                 self.asof_join(join)?;
             }
+            self.mark_padded(&join.join_operator, first, right);
             if let Some(filter) = as_left_filter(&join.join_operator) {
                 join.join_operator = filter;
                 self.remove_relations(right);
@@ -40,6 +41,23 @@ impl Resolver<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// `first` and `right` are the positions at which the relations of a join's two sides begin.
+    fn mark_padded(&mut self, operator: &JoinOperator, first: usize, right: usize) {
+        use JoinOperator::{FullOuter, Left, LeftOuter, OuterApply, Right, RightOuter};
+        let Some(scope) = self.scopes.last_mut() else {
+            return;
+        };
+
+        let padded = match operator {
+            Left(_) | LeftOuter(_) | OuterApply => scope.relations.get(right..),
+            Right(_) | RightOuter(_) => scope.relations.get(first..right),
+            FullOuter(_) => scope.relations.get(first..),
+            _ => None,
+        };
+        let names = padded.into_iter().flatten().map(|it| it.name.clone());
+        scope.padded.extend(names);
     }
 
     /// The relations of the innermost scope.
