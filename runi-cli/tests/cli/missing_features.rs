@@ -20,6 +20,7 @@ bus = { url = "kafka://127.0.0.1:1" }
 fn assert_needs(feature: &str, is_enabled: bool, result: CommandResult) {
     let output = format!("{}{}", result.stdout, result.stderr);
     assert_eq!(output.contains("E0830"), !is_enabled, "{output}");
+    assert!(!output.contains("panicked"), "{output}");
     if !is_enabled {
         assert!(
             output.contains(&format!("--features {feature}`")),

@@ -47,19 +47,22 @@ impl SourceSpec<'_> {
         };
 
         let pinned = lock(&pins.listings).get(self.name).cloned();
-        match pinned {
-            Some(listing) if listing.location == *self.location => Ok(listing.files),
+        let listing = match pinned {
+            Some(listing) if listing.location == *self.location => listing,
             // A source tries the outputs of its environment first, where there are usually no files.
-            Some(_) => list().and(Err(self.changed())),
+            Some(_) => return list().and(Err(self.changed())),
             None => {
                 let listing = FileListing {
                     location: self.location.clone(),
                     files: list()?,
                 };
-                pins.pin_files(self.name, listing.clone());
-                Ok(listing.files)
+                // Another reader may have pinned its listing meanwhile.
+                let mut listings = lock(&pins.listings);
+                let pinned = listings.entry(self.name.to_owned()).or_insert(listing);
+                pinned.clone()
             }
-        }
+        };
+        Ok(listing.files)
     }
 
     /// The version that the run has pinned for this source. The first call pins the `current` one.

@@ -77,12 +77,12 @@ pub fn follow_all(
         for pipeline in pipelines.iter().filter(|it| it.stream.is_some()) {
             let sender = sender.clone();
             streams.push(scope.spawn(move || {
+                let _stop_others = InterruptOnDrop(options);
+
                 // The receiver outlives all streams.
-                let category = follow(pipeline, options, &mut |outcome, wait| {
+                follow(pipeline, options, &mut |outcome, wait| {
                     _ = sender.send((outcome, wait));
-                });
-                options.interrupt.store(true, Relaxed);
-                category
+                })
             }));
         }
         drop(sender);
@@ -97,6 +97,15 @@ pub fn follow_all(
             first.or(result.unwrap_or(Some(ErrorCategory::Data)))
         })
     })
+}
+
+/// Stops all streams when one ends, even with a panic.
+struct InterruptOnDrop<'a>(&'a RunOptions);
+
+impl Drop for InterruptOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.interrupt.store(true, Relaxed);
+    }
 }
 
 /// Like [`follow`], but also calls `on_step` with the stream's metrics after every successful step,
