@@ -133,7 +133,7 @@ fn loaded_ranges(state: &ScenarioState<'_>) -> Vec<IntervalRange> {
 }
 
 /// What has happened to the outputs of a scenario, and their intervals if they record any. Changed
-/// code and inputs are left out, because a cluster starts runs for them.
+/// inputs are left out, because a cluster starts runs for them.
 pub(crate) fn inspect_outputs(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -149,9 +149,16 @@ pub(crate) fn inspect_outputs(
     let has_intervals = pipeline.interval.is_some() && state.records_loads();
     let loaded = has_intervals.then(|| loaded_ranges(&state));
 
+    // Intervals keep the code that loaded them until they are backfilled.
+    let is_undeployed = pipeline.interval.is_none() && state.has_load_of_other_code();
+    let modification = match state.modified_output()? {
+        Some(reason) => Some(reason.to_string()),
+        None => is_undeployed.then(|| "it was written by code that is not deployed".to_owned()),
+    };
+
     let report = InspectionReport {
         is_missing: state.has_missing_output(),
-        modification: state.modified_output()?.map(|reason| reason.to_string()),
+        modification,
     };
     Ok((report, loaded))
 }

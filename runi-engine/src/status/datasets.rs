@@ -134,6 +134,14 @@ impl ScenarioState<'_> {
         self.pipeline.interval.is_none() && self.data_outputs().into_iter().any(is_missing)
     }
 
+    /// Whether the latest load, or that of the newest interval, ran other code than the pipeline has.
+    #[must_use]
+    pub fn has_load_of_other_code(&self) -> bool {
+        let newest = self.loaded_intervals().map(|(interval, _)| interval).max();
+        let mut loads = self.tracked().filter_map(|output| output.record(newest));
+        loads.any(|load| load.code != self.code)
+    }
+
     /// Which output another tool has changed. Unlike [`Self::status`], it does not look at the
     /// inputs, whose changes would take precedence. Of several intervals, it verifies the newest.
     ///

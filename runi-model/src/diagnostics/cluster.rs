@@ -10,6 +10,8 @@ codes! {
     NEWER_FORMAT = "E1302", "newer-cluster-format", Error;
     /// The cluster would resolve relative paths in the directory of another workspace.
     FOREIGN_DIRECTORY = "E1303", "foreign-data-directory", Error;
+    /// A local run would replace the outputs of a deployed scenario with those of other code.
+    DEPLOYED_OUTPUTS = "E1304", "deployed-outputs", Error;
     BAD_CRON = "E1310", "bad-cron", Error;
     /// A cron pattern that never matches, such as February 30.
     NEVER_DUE = "E1311", "never-due", Error;

@@ -1,5 +1,6 @@
 //! `runi run`: runs the scenarios that are not fresh, and prints the outcome of each.
 
+mod deployed;
 mod failure;
 mod follow;
 mod preview;
@@ -258,6 +259,9 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
+    if global.slice.is_none() {
+        deployed::check_not_deployed(pipelines, &options)?;
+    }
     if args.follow
         && global.slice.is_some()
         && let Some(pipeline) = pipelines.first()

@@ -200,6 +200,45 @@ fn an_inspection_notices_a_modified_output_whose_input_has_changed_too() {
     assert!(status.to_string().contains("was modified"), "{status}");
 }
 
+#[test]
+fn a_local_run_of_undeployed_code_needs_force_and_makes_the_output_stale() {
+    let space = Space::empty();
+    let root = space.root();
+    space.write("Runi.toml", "[workspace]\nname = \"copy\"\n\n[env.prod]\n");
+    space.write("contracts/row.contract", "Contract: Row\n  n  int64\n");
+    let write_query = |sql: &str| {
+        let source = "@source(type=csv, path=\"data/rows.csv\", contract=Row) as rows";
+        let sink = "@sink(type=csv, path=\"out/total.csv\")";
+        let feature = format!("Feature: F\n\nScenario: total\n  {source}\n  @do {sql}\n  {sink}\n");
+        space.write("features/total.dsl", feature);
+    };
+    write_query("select sum(n) as n from rows");
+    space.write("data/rows.csv", "n\n1\n2\n");
+
+    let mut cluster = Cluster::new();
+    cluster.add("one", root, &[SERVER, &["--inspect-every", "1s"]].concat());
+    cluster.text(root, &["apply", "--env", "prod", "--wait"]);
+    cluster.text(
+        root,
+        &["runs", "trigger", "total", "--env", "prod", "--wait"],
+    );
+    space.runi(&["run", "--env", "prod"]).exits(0);
+
+    write_query("select max(n) as n from rows");
+    space
+        .runi(&["run", "--env", "prod"])
+        .exits(1)
+        .stderr_has(&["E1304"]);
+    assert_eq!(space.text("out/total.csv"), "n\n3\n");
+
+    space.runi(&["run", "--env", "prod", "--force"]).exits(0);
+    eventually("the undeployed code", || {
+        let catalog = ["cluster", "catalog", "--env", "prod", "--format", "json"];
+        let catalog = cluster.text(root, &catalog);
+        catalog.contains("code that is not deployed").then_some(())
+    });
+}
+
 /// A corrected `day` makes its readers stale until they have run.
 fn check_correction(cluster: &Cluster, space: &Space, day: &str) {
     let root = space.root();
