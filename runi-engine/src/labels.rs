@@ -4,8 +4,8 @@
 //! a run compares the state of each source with its contract, and a command that shows or copies
 //! values asks for the [`sensitive_columns`].
 
-use crate::erase::{ColumnSchemes, InheritedSchemes};
 use crate::error::EngineError;
+use crate::lineage::{ColumnSchemes, InheritedSchemes};
 use crate::run::datasets::dataset_spec;
 use crate::run::{RunOptions, stream_layouts};
 use runi_io::connector::{
@@ -76,7 +76,7 @@ pub fn sensitive_columns(
 ///
 /// # Errors
 /// If the state cannot be read.
-pub(crate) fn stored_columns(
+pub fn stored_columns(
     location: &DataLocation,
     options: &RunOptions,
 ) -> Result<Vec<StoredColumn>, EngineError> {
@@ -159,7 +159,7 @@ pub(crate) struct IncompleteColumn {
 ///
 /// # Errors
 /// If a label would be lost, or a state cannot be read.
-pub(crate) fn check_sources(
+pub(crate) fn load_source_states(
     pipeline: &Pipeline,
     options: &RunOptions,
 ) -> Result<StoredSources, EngineError> {
@@ -207,6 +207,7 @@ pub(crate) fn check_sources(
             .extend(found.into_iter().flat_map(|rows| rows.loads));
     }
 
+    schemes.extend(options.replayed_schemes.clone());
     sources.hash_schemes = InheritedSchemes::trace(pipeline, &schemes);
     Ok(sources)
 }

@@ -49,6 +49,7 @@ pub mod decrypt;
 pub mod erase;
 mod error;
 pub mod labels;
+pub mod lineage;
 pub mod mask;
 mod probe;
 pub mod quarantine;

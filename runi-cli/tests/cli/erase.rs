@@ -2,7 +2,7 @@
 //! an object store.
 
 use crate::support::{CommandResult, Space};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const CONTRACTS: &str = r#"Contract: Customer
   @version(1.0.0)
@@ -1202,6 +1202,7 @@ fn people_with_hashes(feature: &str) -> Space {
         contract("Person", "@pii(name)"),
         contract("HashedPerson", "@pii(name) @mask(hash)"),
         contract("Pseudonym", "@required"),
+        contract("UniquePseudonym", "@required\n  @key(name)"),
     ];
     space.write("contracts/shop.contract", contracts.concat());
     space.write("features/shop.dsl", feature);
@@ -1458,4 +1459,129 @@ fn a_restored_table_or_a_lost_state_of_an_interval_is_reported() {
     erase_ada(&space, "b")
         .exits(1)
         .stdout_has(&["the key of its hashes is unknown"]);
+}
+
+/// Copies the hashes into a table, but quarantines every row on the way.
+const QUARANTINED_HASHES: &str = r#"
+Scenario: Copy
+  @source(type=csv, path="out/people.csv", contract=Pseudonym) as hashed
+  Then the name is short: `length(name) < 5`
+  @sink(type=delta, path="out/copy", contract=UniquePseudonym, mode=merge)
+"#;
+
+/// Runs with the key `a`, and then reloads everything without Ada and with the key `b`.
+fn rotated_after_quarantining(quarantine: &str) -> Space {
+    let space = people_with_hashes(&format!("{HASHED_PEOPLE}{QUARANTINED_HASHES}{quarantine}"));
+    with_key(&space, "a", &["run"]).exits(0);
+    with_key(&space, "a", &["privacy", "erase", "Person.name=Cy"]).exits(0);
+
+    space.write("in/people.csv", "name\nBob\n");
+    with_key(&space, "b", &["run", "hash"]).exits(0);
+    space
+}
+
+#[test]
+fn quarantined_hashes_of_a_rotated_key_are_reported_and_erased_with_that_key() {
+    let declared = "  @sink(type=delta, path=\"out/invalid\", on=invalid, mode=append)\n";
+    let default = ".runi/quarantine/copy/*.jsonl";
+
+    for (quarantine, path) in [("", default), (declared, "out/invalid")] {
+        let space = rotated_after_quarantining(quarantine);
+
+        assert_unmatchable(erase_ada(&space, "b"), path);
+
+        let erasure = erase_ada(&space, "a");
+        assert_eq!(location(&erasure, path)["removed"], 1);
+        assert_eq!(location(&erasure, path)["problems"], json!([]));
+    }
+}
+
+#[test]
+fn a_quarantine_is_no_longer_reported_once_its_old_records_are_deleted() {
+    let space = rotated_after_quarantining("");
+    std::fs::remove_dir_all(space.path(".runi/quarantine")).unwrap();
+    with_key(&space, "b", &["run", "--full-refresh", "--yes"]).exits(0);
+    let vacuum = ["table", "vacuum", "out/copy", "--keep", "0s", "--yes"];
+    with_key(&space, "b", &vacuum).exits(0);
+
+    erase_ada(&space, "b").exits(0);
+}
+
+#[test]
+fn a_record_with_a_hash_of_a_rotated_key_is_not_replayed() {
+    let space = rotated_after_quarantining("");
+    let feature = space.text("features/shop.dsl");
+    space.write("features/shop.dsl", feature.replace("< 5", "> 5"));
+
+    with_key(&space, "b", &["replay", "copy", "--unchanged"])
+        .exits(1)
+        .stderr_has(&["has a hash in `name` from another mask key or mask"]);
+
+    assert_eq!(space.table("out/copy").len(), 0);
+}
+
+#[test]
+fn a_record_that_a_replay_quarantines_again_keeps_its_hash_schemes() {
+    let space = people_with_hashes(&format!("{HASHED_PEOPLE}{QUARANTINED_HASHES}"));
+    with_key(&space, "a", &["run"]).exits(0);
+    let mut files = std::fs::read_dir(space.path(".runi/quarantine/copy")).unwrap();
+    let original = files.next().unwrap().unwrap().path();
+
+    with_key(&space, "a", &["replay", "copy", "--unchanged"]).exits(1);
+    std::fs::remove_file(original).unwrap();
+    with_key(&space, "b", &["run", "hash"]).exits(0);
+
+    assert_unmatchable(erase_ada(&space, "b"), ".runi/quarantine/copy/*.jsonl");
+}
+
+#[test]
+fn hashes_in_a_dropped_or_redacted_column_are_reported_until_they_are_reloaded_and_vacuumed() {
+    let dropped = "";
+    let redacted = "name  string  @pii(name) @mask(redact)";
+
+    for field in [dropped, redacted] {
+        let space = people_with_hashes(
+            r#"Feature: Shop
+
+Scenario: Hash
+  @source(type=csv, path="in/people.csv", contract=Person) as people
+  @do   one = 1
+  @sink(type=delta, path="out/people", contract=Counted, mode=append)
+"#,
+        );
+        let write_contract = |field: &str| {
+            let header = "Contract: Counted\n  @version(1.0.0)\n  @owner(shop)\n";
+            let contract = format!("{header}\n  one  int64\n  {field}\n");
+            space.write("contracts/counted.contract", contract);
+        };
+        write_contract("name  string  @pii(name) @mask(hash)");
+        with_key(&space, "a", &["run"]).exits(0);
+
+        write_contract(field);
+        assert_unmatchable(erase_ada(&space, "a"), "out/people");
+        with_key(&space, "a", &["run", "--adopt"]).exits(0);
+        assert_unmatchable(erase_ada(&space, "a"), "out/people");
+
+        with_key(&space, "a", &["run", "--full-refresh", "--yes"]).exits(0);
+        erase_ada(&space, "a")
+            .exits(1)
+            .stdout_has(&["runi table vacuum out/people --keep 0s"]);
+
+        let vacuum = ["table", "vacuum", "out/people", "--keep", "0s", "--yes"];
+        with_key(&space, "a", &vacuum).exits(0);
+        erase_ada(&space, "a").exits(0);
+    }
+}
+
+#[test]
+fn a_redacted_copy_of_a_hash_is_not_reported() {
+    let copy = COPIED_HASHES.replace("Pseudonym)\n", "Redacted)\n");
+    let space = people_with_hashes(&format!("{HASHED_PEOPLE}{copy}"));
+    space.write(
+        "contracts/redacted.contract",
+        "Contract: Redacted\n  @version(1.0.0)\n  @owner(shop)\n\n  name  string  @pii(name) @mask(redact)\n",
+    );
+    with_key(&space, "a", &["run"]).exits(0);
+
+    erase_ada(&space, "a").exits(0);
 }

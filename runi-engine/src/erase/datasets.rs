@@ -1,7 +1,9 @@
 //! The sources and outputs of a workspace, with their column lineage.
 
-use super::flow::{ColumnId, ValueFlow, ValueFlows, trace};
-use runi_model::contract::{Contract, Mask};
+use crate::lineage::{ColumnId, ValueFlow, ValueFlows, trace};
+use crate::run::RunOptions;
+use runi_io::StorageError;
+use runi_model::contract::{Contract, Field, Mask};
 use runi_model::glob::{matcher, parents};
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkColumn, SinkNode, SourceNode};
 use runi_model::location_pattern::LocationPattern;
@@ -49,6 +51,31 @@ pub(super) struct ErasureDataset<'a> {
     /// The contracts of the sinks that write it and the sources that read it.
     pub(super) contracts: Vec<&'a Contract>,
     pub(super) columns: BTreeMap<String, ErasureColumn>,
+    /// The indexes of the datasets that its scenarios read.
+    pub(super) inputs: BTreeSet<usize>,
+    /// Whether it is a source that matches outputs as well as other files.
+    pub(super) includes_outputs: bool,
+}
+
+impl<'a> ErasureDataset<'a> {
+    fn new(location: DataLocation, sink: Option<&'a SinkNode>) -> Self {
+        Self {
+            location,
+            sink,
+            contracts: Vec::new(),
+            columns: BTreeMap::new(),
+            inputs: BTreeSet::new(),
+            includes_outputs: false,
+        }
+    }
+
+    /// Adds the contract of a reader. A reference has a copy of its writer's contract without the
+    /// masks, which is skipped.
+    fn add_contract(&mut self, contract: Option<&'a Contract>) {
+        let is_new = |new: &&Contract| self.contracts.iter().all(|known| known.name != new.name);
+        let contract = contract.filter(is_new);
+        self.contracts.extend(contract);
+    }
 }
 
 #[derive(Debug)]
@@ -59,24 +86,50 @@ pub(super) struct ErasureDatasets<'a> {
 }
 
 impl<'a> ErasureDatasets<'a> {
-    /// Traces `pipelines`, which must be in dependency order.
-    pub(super) fn new(pipelines: &'a [Pipeline]) -> Self {
+    /// Traces `pipelines`, which must be in dependency order. Lists the files of each source that
+    /// matches outputs, but may also match other files.
+    pub(super) fn new(pipelines: &'a [Pipeline], options: &RunOptions) -> Self {
         let mut found = Self {
             all: Vec::new(),
             scenarios: Vec::new(),
         };
         for pipeline in pipelines {
-            let traced = trace(pipeline, &mut |source| found.add_source(source));
-            for sink in pipeline
-                .sinks
-                .iter()
-                .filter(|sink| sink.route != RowRoute::Invalid)
-            {
-                found.add_sink(pipeline, sink, traced.get(sink.input.index()));
-            }
-            found.scenarios.push((pipeline, traced));
+            found.add_scenario(pipeline, options);
         }
         found
+    }
+
+    fn add_scenario(&mut self, pipeline: &'a Pipeline, options: &RunOptions) {
+        let is_snapshot = |sink: &&SinkNode| {
+            let mut sources = pipeline.sources();
+            sources.any(|(_, it)| it.previous && it.location.path == sink.location.path)
+        };
+        let sinks = pipeline.sinks.iter();
+        let (snapshots, others): (Vec<_>, Vec<_>) = sinks
+            .filter(|sink| sink.route != RowRoute::Invalid)
+            .partition(is_snapshot);
+
+        // The earlier rows of a sink that is read with `type=previous` came from the other sources.
+        let mut inputs = BTreeSet::new();
+        let mut traced = trace(pipeline, &mut |source| {
+            if source.previous {
+                return Vec::new();
+            }
+            let read = self.add_source(source, options);
+            inputs.extend(&read);
+            read
+        });
+        for sink in &snapshots {
+            self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
+        }
+
+        if !snapshots.is_empty() {
+            traced = trace(pipeline, &mut |source| self.read_by(source));
+        }
+        for sink in others {
+            self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
+        }
+        self.scenarios.push((pipeline, traced));
     }
 
     pub(super) fn column(&self, (dataset, name): &ColumnId) -> Option<&ErasureColumn> {
@@ -133,14 +186,18 @@ impl<'a> ErasureDatasets<'a> {
     pub(super) fn resolve(&self, flow: &ValueFlow) -> ErasureColumn {
         let mut whole = flow.clone();
         let mut forms = Vec::new();
+        let mut has_mixed_origin = flow.is_computed || flow.origins.is_empty();
         for origin in flow.origins.iter().filter_map(|origin| self.column(origin)) {
             whole.merge(&ValueFlow {
                 origins: BTreeSet::new(),
                 is_computed: false,
                 ..origin.flow.clone()
             });
+            has_mixed_origin |= origin.flow.has_mixed_case;
             forms.push(origin.form.clone());
         }
+        whole.has_mixed_case = flow.has_mixed_case && has_mixed_origin;
+
         forms.dedup();
         let form = match forms.as_slice() {
             _ if flow.is_computed => Some(MaskChain::default()),
@@ -153,61 +210,111 @@ impl<'a> ErasureDatasets<'a> {
         ErasureColumn { flow: whole, form }
     }
 
-    fn add_source(&mut self, source: &'a SourceNode) -> Vec<usize> {
-        // Its rows originate from the other sources.
-        if source.previous {
-            return Vec::new();
-        }
+    /// The outputs that a source reads or, if there are none, the source itself.
+    fn read_by(&self, source: &SourceNode) -> Vec<usize> {
         let location = source.location.of_all_intervals();
         let is_read = |dataset: &ErasureDataset<'_>| match dataset.sink {
             Some(sink) => reads(&location.path, &dataset.location, &sink.partition),
-            None => dataset.location == location,
+            None => dataset.location == location && !dataset.includes_outputs,
         };
-        let mut read: Vec<usize> = self
-            .all
-            .iter()
-            .enumerate()
-            .filter(|(_, dataset)| is_read(dataset))
-            .map(|(at, _)| at)
-            .collect();
 
-        if read.is_empty() {
-            read.push(self.all.len());
-            self.all.push(ErasureDataset {
-                location,
-                sink: None,
-                contracts: Vec::new(),
-                columns: BTreeMap::new(),
-            });
-        }
-
-        for at in &read {
-            let (Some(dataset), Some(binding)) = (self.all.get_mut(*at), &source.contract) else {
-                continue;
-            };
-            // A reference has a copy of its writer's contract without the masks.
-            let mut known = dataset.contracts.iter();
-            if !known.any(|known| known.name == binding.contract.name) {
-                dataset.contracts.push(&binding.contract);
-            }
-            if dataset.sink.is_none() {
-                let plain = ErasureColumn {
-                    flow: ValueFlow::default(),
-                    form: Some(MaskChain::default()),
-                };
-                dataset.columns.extend(
-                    binding
-                        .contract
-                        .fields
-                        .iter()
-                        .map(|field| (field.name.clone(), plain.clone())),
-                );
-            }
-        }
-        read
+        let all = self.all.iter().enumerate();
+        all.filter_map(|(at, dataset)| is_read(dataset).then_some(at))
+            .collect()
     }
 
-    fn add_sink(&mut self, pipeline: &Pipeline, sink: &'a SinkNode, flows: Option<&ValueFlows>) {
+    fn add_source(&mut self, source: &'a SourceNode, options: &RunOptions) -> Vec<usize> {
+        let location = source.location.of_all_intervals();
+        let contract = source.contract.as_ref().map(|binding| &binding.contract);
+        let mut outputs = self.read_by(source);
+        outputs.retain(|at| self.all.get(*at).is_some_and(|it| it.sink.is_some()));
+
+        if outputs.is_empty() {
+            return vec![self.add_external(location, contract, &[])];
+        }
+        if self.matches_other_files(&location, &outputs, options) {
+            self.add_external(location, contract, &outputs);
+        }
+        for at in &outputs {
+            if let Some(output) = self.all.get_mut(*at) {
+                output.add_contract(contract);
+            }
+        }
+        outputs
+    }
+
+    /// Whether a source has files that belong to none of the `outputs` that it reads.
+    fn matches_other_files(
+        &self,
+        source: &DataLocation,
+        outputs: &[usize],
+        options: &RunOptions,
+    ) -> bool {
+        let outputs = Vec::from_iter(outputs.iter().filter_map(|at| self.all.get(*at)));
+        let pattern = LocationPattern::new(&source.path);
+        let is_inside = |output: &&ErasureDataset<'_>| {
+            LocationPattern::new(&output.location.path).contains(&pattern)
+        };
+        if source.format.is_table() || source.format.is_log() || outputs.iter().any(is_inside) {
+            return false;
+        }
+
+        let is_output = |file: &String| {
+            let mut outputs = outputs.iter();
+            outputs.any(|output| reads(file, &output.location, &[]))
+        };
+        match options.connectors.file_names(source, &options.root) {
+            Ok(files) => !files.iter().all(is_output),
+            Err(StorageError::NoInput { .. }) => false,
+            // The search reports this error.
+            Err(_) => true,
+        }
+    }
+
+    /// Adds a source that no scenario writes, and returns its index. If it also matches `outputs`, its
+    /// other files are taken to have the same columns and masks.
+    fn add_external(
+        &mut self,
+        location: DataLocation,
+        contract: Option<&'a Contract>,
+        outputs: &[usize],
+    ) -> usize {
+        let column = |field: &Field| {
+            let origins = outputs.iter().map(|at| (*at, field.name.clone()));
+            let flow = ValueFlow {
+                origins: origins.filter(|id| self.column(id).is_some()).collect(),
+                has_mixed_case: true,
+                ..ValueFlow::default()
+            };
+            (field.name.clone(), self.resolve(&flow))
+        };
+        let fields = contract.into_iter().flat_map(|contract| &contract.fields);
+        let columns: Vec<_> = fields.map(column).collect();
+
+        let mut known = self.all.iter();
+        let at = known.position(|it| it.sink.is_none() && it.location == location);
+        let at = at.unwrap_or_else(|| {
+            self.all.push(ErasureDataset {
+                includes_outputs: !outputs.is_empty(),
+                ..ErasureDataset::new(location, None)
+            });
+            self.all.len() - 1
+        });
+
+        if let Some(dataset) = self.all.get_mut(at) {
+            dataset.add_contract(contract);
+            dataset.columns.extend(columns);
+        }
+        at
+    }
+
+    fn add_sink(
+        &mut self,
+        pipeline: &Pipeline,
+        sink: &'a SinkNode,
+        flows: Option<&ValueFlows>,
+        inputs: &BTreeSet<usize>,
+    ) {
         let column = |column: &SinkColumn| {
             let flow = flows
                 .and_then(|flows| flows.get(&column.name))
@@ -230,17 +337,13 @@ impl<'a> ErasureDatasets<'a> {
         };
         let at = self.all.iter().position(is_same).unwrap_or(self.all.len());
         if at == self.all.len() {
-            self.all.push(ErasureDataset {
-                location,
-                sink: Some(sink),
-                contracts: Vec::new(),
-                columns: BTreeMap::new(),
-            });
+            self.all.push(ErasureDataset::new(location, Some(sink)));
         }
         let Some(dataset) = self.all.get_mut(at) else {
             return;
         };
 
+        dataset.inputs.extend(inputs);
         dataset
             .contracts
             .extend(sink.contract.iter().map(|binding| &binding.contract));

@@ -1,75 +1,26 @@
-//! Detects the outputs whose hashes and tokens an erasure cannot reproduce.
+//! Detects the outputs and quarantines whose hashes and tokens an erasure cannot reproduce.
 //!
 //! A search hashes the subject's identifiers with today's keys and masks, so it misses the rows that
-//! were stored with others. To detect that, each run records the schemes of its output columns.
+//! were stored with others. To detect that, each run records the schemes of its output columns
+//! in their dataset's state, and those of each quarantined record in that record.
 
 use super::datasets::ErasureDatasets;
-use super::flow::{ColumnId, trace};
 use super::matcher::MatchObservations;
 use super::report::ErasureTargetKind;
 use super::stores::ErasureStore;
-use super::targets::{ErasureTarget, SearchedColumn};
+use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
 use crate::error::EngineError;
 use crate::labels::{output_layouts, source_layouts};
+use crate::lineage::{ColumnId, ColumnSchemes};
 use crate::mask::MaskKey;
 use crate::run::RunOptions;
 use chrono::{DateTime, Utc};
-use runi_io::dataset::{DatasetLayout, HashScheme, StoredColumn};
+use runi_io::dataset::HashScheme;
 use runi_io::secret::existing_key;
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{NodeId, Pipeline, RowRoute, SinkNode};
+use runi_model::ir::SinkNode;
 use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Hash schemes by column name.
-pub(crate) type ColumnSchemes = BTreeMap<String, BTreeSet<HashScheme>>;
-
-/// The hash schemes that the columns of each sink get from the sources of a run.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct InheritedSchemes {
-    by_sink: BTreeMap<String, ColumnSchemes>,
-}
-
-impl InheritedSchemes {
-    /// Follows the columns of the `sources` to the sink columns that copy their values.
-    pub(crate) fn trace(pipeline: &Pipeline, sources: &BTreeMap<NodeId, ColumnSchemes>) -> Self {
-        // Tracing plans each query again.
-        if sources.values().all(BTreeMap::is_empty) {
-            return Self::default();
-        }
-
-        let ids: Vec<NodeId> = pipeline.sources().map(|(node, _)| node.id).collect();
-        let mut positions = 0..ids.len();
-        let traced = trace(pipeline, &mut |_| Vec::from_iter(positions.next()));
-        let schemes_of = |(at, name): &ColumnId| sources.get(ids.get(*at)?)?.get(name);
-
-        let mut by_sink = BTreeMap::new();
-        let sinks = pipeline.sinks.iter();
-        for sink in sinks.filter(|sink| sink.route != RowRoute::Invalid) {
-            let flows = traced.get(sink.input.index()).into_iter().flatten();
-            let copied = flows.filter(|(_, flow)| !flow.is_computed);
-            let columns = copied.map(|(name, flow)| {
-                let schemes = flow.origins.iter().filter_map(schemes_of).flatten();
-                (name.clone(), schemes.copied().collect())
-            });
-            by_sink.insert(sink.name.clone(), columns.collect());
-        }
-        Self { by_sink }
-    }
-
-    /// Records the schemes of `sink` in the `layout` that it is about to write.
-    pub(crate) fn add_to(&self, sink: &SinkNode, layout: &mut DatasetLayout) {
-        let Some(columns) = self.by_sink.get(&sink.name) else {
-            return;
-        };
-
-        for column in &mut layout.columns {
-            if let Some(schemes) = columns.get(&column.name) {
-                column.set_input_schemes(schemes);
-            }
-        }
-    }
-}
 
 /// The hash schemes that columns get from sources that no searched scenario writes, such as the
 /// outputs of another herd. The user provides such an identifier in its hashed form.
@@ -127,9 +78,14 @@ impl ExternalSchemes {
         let schemes = columns.and_then(|columns| columns.get(column));
         schemes.cloned().unwrap_or_default()
     }
+
+    fn all(&self) -> BTreeSet<HashScheme> {
+        let columns = self.by_path.values().flat_map(BTreeMap::values);
+        columns.flatten().copied().collect()
+    }
 }
 
-/// Explains why an output may have hashes of the subject that the search cannot match.
+/// Explains why a target may have hashes of the subject that the search cannot match.
 ///
 /// # Errors
 /// If a mask key is missing, or the target or its state cannot be read.
@@ -139,12 +95,24 @@ pub(super) fn describe_unmatchable(
     external: &ExternalSchemes,
     options: &RunOptions,
 ) -> Result<Option<String>, EngineError> {
-    let is_searched_output =
-        target.report.kind == ErasureTargetKind::Output && target.columns().next().is_some();
-    let Some(sink) = target.sink.filter(|_| is_searched_output) else {
-        return Ok(None);
-    };
+    match (target.report.kind, target.sink) {
+        (ErasureTargetKind::Output, Some(sink)) => {
+            describe_output(target, sink, observations, external, options)
+        }
+        (ErasureTargetKind::Quarantine, _) => {
+            describe_quarantine(target, observations, external, options)
+        }
+        _ => Ok(None),
+    }
+}
 
+fn describe_output(
+    target: &ErasureTarget<'_>,
+    sink: &SinkNode,
+    observations: &MatchObservations,
+    external: &ExternalSchemes,
+    options: &RunOptions,
+) -> Result<Option<String>, EngineError> {
     let stored = output_layouts(&sink.dataset_location(), options)?;
     let is_hashed = target.columns().any(|it| !it.form.keyed.is_empty());
     let needs_state = is_hashed && observations.is_populated && !target.location.only_appends();
@@ -155,32 +123,93 @@ pub(super) fn describe_unmatchable(
         return Ok(Some(problem.to_owned()));
     }
 
-    let (mut unmatchable, mut rehashed_at) = (BTreeSet::new(), None);
-    for column in target.columns() {
-        let find = |layout| stored_column(layout, sink, &column.name);
-        let recorded = stored.recorded.iter().filter_map(find);
-        rehashed_at = rehashed_at.max(recorded.filter_map(|it| it.rehashed_at).max());
-
-        let of_rows = stored.of_rows.iter().filter_map(find);
-        let schemes: BTreeSet<_> = of_rows.flat_map(StoredColumn::hash_schemes).collect();
-        let inputs = external.of(target, &column.name);
-        if !schemes.is_empty() && !schemes.is_subset(&searched_schemes(column, inputs, options)?) {
-            unmatchable.insert(column.name.clone());
-        }
+    let mut columns = ColumnSchemes::new();
+    for column in stored.of_rows.iter().flat_map(|layout| &layout.columns) {
+        let schemes = columns.entry(current_name(sink, &column.name).to_owned());
+        schemes.or_default().extend(column.hash_schemes());
     }
 
+    let layouts = Vec::from_iter(target.layouts.values());
+    let inputs = |column: &str| external.of(target, column);
+    let unmatchable = unmatchable_columns(&columns, &layouts, &inputs, options)?;
     if !unmatchable.is_empty() {
         return Ok(Some(format!(
-            "some values of {} may have been hashed with another mask key or mask, and cannot be \
-             matched; erase again with that key and mask, or remove the person from the sources, \
-             and reload this output and its upstream outputs with `--full-refresh`",
-            quoted_list(&Vec::from_iter(unmatchable))
+            "some values of {} may have been hashed with another mask key or mask, or by an \
+             earlier version of the scenario, and cannot be matched; erase again with that key \
+             and version, or remove the person from the sources, and reload this output and its \
+             upstream outputs with `--full-refresh`",
+            quoted_list(&unmatchable)
         )));
     }
-    match rehashed_at {
+
+    let recorded = stored.recorded.iter();
+    match recorded.filter_map(|layout| layout.rehashed_at).max() {
         Some(time) => describe_old_versions(target, time, options),
         None => Ok(None),
     }
+}
+
+fn describe_quarantine(
+    target: &ErasureTarget<'_>,
+    observations: &MatchObservations,
+    external: &ExternalSchemes,
+    options: &RunOptions,
+) -> Result<Option<String>, EngineError> {
+    let inputs = external.all();
+    let mut unmatchable = BTreeSet::new();
+
+    for (scenario, columns) in &observations.quarantined_schemes {
+        let layouts = target.layouts.iter();
+        let layouts: Vec<&SearchLayout> = layouts
+            .filter_map(|((name, _), layout)| (name == scenario).then_some(layout))
+            .collect();
+
+        // A scenario that is unrelated to the subject can share the quarantine.
+        if !layouts.is_empty() {
+            let inputs = |_: &str| inputs.clone();
+            unmatchable.extend(unmatchable_columns(columns, &layouts, &inputs, options)?);
+        }
+    }
+
+    Ok((!unmatchable.is_empty()).then(|| {
+        format!(
+            "some records have values of {} that were hashed with another mask key or mask, or by \
+             an earlier version of the scenario, and cannot be matched; erase again with that key \
+             and version, or delete the records from before the change",
+            quoted_list(&Vec::from_iter(unmatchable))
+        )
+    }))
+}
+
+/// The `stored` columns with a scheme that the search cannot reproduce, or whose hashes may be the
+/// subject's because their lineage is unknown. `inputs` returns the external schemes of a column.
+fn unmatchable_columns(
+    stored: &ColumnSchemes,
+    layouts: &[&SearchLayout],
+    inputs: &dyn Fn(&str) -> BTreeSet<HashScheme>,
+    options: &RunOptions,
+) -> Result<Vec<String>, EngineError> {
+    let mut unmatchable = Vec::new();
+
+    for (name, schemes) in stored.iter().filter(|(_, schemes)| !schemes.is_empty()) {
+        let searched = layouts.iter().flat_map(|layout| &layout.columns);
+        let searched: Vec<&SearchedColumn> = searched.filter(|it| it.name == *name).collect();
+
+        let is_covered = if searched.is_empty() {
+            // Its lineage shows that it does not identify the subject.
+            layouts.iter().any(|layout| layout.traced.contains(name))
+        } else {
+            let mut reproducible = BTreeSet::new();
+            for column in searched {
+                reproducible.extend(searched_schemes(column, inputs(name), options)?);
+            }
+            schemes.is_subset(&reproducible)
+        };
+        if !is_covered {
+            unmatchable.push(name.clone());
+        }
+    }
+    Ok(unmatchable)
 }
 
 /// Names a table with data files that predate the load that replaced its hashes.
@@ -194,9 +223,9 @@ fn describe_old_versions(
         let oldest = store.oldest_data_file()?;
         if oldest.is_some_and(|time| time.timestamp_millis() < rehashed_at.timestamp_millis()) {
             return Ok(Some(format!(
-                "earlier versions may have the person's hashes from another mask key or mask; \
-                 `runi table vacuum {} --keep 0s` shows how to delete those versions; if one of \
-                 them was restored, reload the table first",
+                "earlier versions may have the person's hashes from another mask key or mask, or in a \
+                 dropped column; `runi table vacuum {} --keep 0s` shows how to delete those \
+                 versions; if one of them was restored, reload the table first",
                 shell_word(store.path())
             )));
         }
@@ -227,18 +256,9 @@ fn searched_schemes(
     Ok(searched)
 }
 
-/// The stored counterpart of the column `name` of a sink, which may have a former name.
-fn stored_column<'l>(
-    layout: &'l DatasetLayout,
-    sink: &SinkNode,
-    name: &str,
-) -> Option<&'l StoredColumn> {
-    let renames = sink.contract.iter().flat_map(|it| &it.contract.renamed);
-    let former_names = renames
-        .filter(|it| it.to == name)
-        .map(|it| it.from.as_str());
-
-    std::iter::once(name)
-        .chain(former_names)
-        .find_map(|name| layout.column(name))
+/// The name that a stored column has in the contract of its sink.
+fn current_name<'a>(sink: &'a SinkNode, stored: &'a str) -> &'a str {
+    let mut renames = sink.contract.iter().flat_map(|it| &it.contract.renamed);
+    let rename = renames.find(|it| it.from == stored);
+    rename.map_or(stored, |it| &it.to)
 }

@@ -82,7 +82,7 @@ pub(super) fn leftover_outputs(
 ) -> Leftovers {
     let is_searched = |target: &ErasureTarget<'_>| target.columns().next().is_some();
     let searched = targets.iter().filter(|target| is_searched(target));
-    let contracts: BTreeSet<&str> = searched.filter_map(contract_name).collect();
+    let contracts: BTreeSet<&str> = searched.flat_map(contract_names).collect();
     let (sources, outputs): (Vec<_>, Vec<_>) = targets
         .iter_mut()
         .filter(|target| is_searched(target))
@@ -238,9 +238,11 @@ fn has_data(location: &DataLocation, options: &RunOptions) -> Result<bool, Stora
     Ok(store.has_objects_below(&target)? || !connectors.file_names(location, root)?.is_empty())
 }
 
-fn contract_name<'a>(target: &ErasureTarget<'a>) -> Option<&'a str> {
-    let of_sink = || Some(&target.sink?.contract.as_ref()?.contract);
-    Some(&target.contract.or_else(of_sink)?.name)
+fn contract_names<'a>(target: &ErasureTarget<'a>) -> Vec<&'a str> {
+    let of_sink = target.sink.and_then(|sink| sink.contract.as_ref());
+    let of_source = target.contracts.iter().copied();
+    let contracts = of_source.chain(of_sink.map(|binding| &binding.contract));
+    contracts.map(|contract| contract.name.as_str()).collect()
 }
 
 /// Adds the outputs of the runs that used one of the `contracts` to `paths`, by scenario. Returns

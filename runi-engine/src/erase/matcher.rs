@@ -6,10 +6,12 @@ use super::roles::SUBJECT;
 use super::subject::{DataSubject, KnownIdentifier, canonical_text};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
 use crate::error::EngineError;
+use crate::lineage::ColumnSchemes;
 use crate::mask::{EncryptionKey, decrypt, looks_masked};
+use crate::quarantine::parse_schemes;
 use crate::run::RunOptions;
 use arrow::array::RecordBatch;
-use runi_formats::plain::json_records;
+use runi_formats::plain::{JsonRecord, json_records};
 use runi_io::connector::{ErasureFilter, RowMatches};
 use runi_io::redaction::HIDDEN;
 use runi_io::secret::existing_key;
@@ -22,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The quarantine columns that are needed to attribute a record.
-const QUARANTINE_COLUMNS: [&str; 4] = ["scenario", "stage", "source", "record"];
+const QUARANTINE_COLUMNS: [&str; 5] = ["scenario", "stage", "source", "hash_schemes", "record"];
 
 /// Finds the data subject's rows in one target.
 pub struct SubjectMatcher {
@@ -56,7 +58,9 @@ pub(super) struct MatchObservations {
     pub(super) has_unreadable: bool,
     /// Descriptions of columns and stages that contain the subject, but were removed from their
     /// scenarios.
-    pub(super) outdated: BTreeSet<String>,
+    pub(super) untraceable: BTreeSet<String>,
+    /// The hash schemes of the quarantined records that were not matched, by scenario.
+    pub(super) quarantined_schemes: BTreeMap<String, ColumnSchemes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,7 +72,7 @@ enum RowOwnership {
 
 struct ColumnMatchers {
     layout: SearchLayout,
-    tests: Vec<ColumnMatcher>,
+    columns: Vec<ColumnMatcher>,
 }
 
 struct ColumnMatcher {
@@ -88,7 +92,7 @@ impl SubjectMatcher {
         data_subject: &DataSubject<'_>,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
-        let test = |column: &SearchedColumn| {
+        let matcher = |column: &SearchedColumn| {
             let identifier = data_subject.identifiers.get(column.role.identifier);
             let (ty, depth) = identifier.map_or((DataType::String, 0), |identifier| {
                 (identifier.ty.clone(), identifier.depth)
@@ -113,16 +117,16 @@ impl SubjectMatcher {
 
         let mut layouts = BTreeMap::new();
         for (name, layout) in &target.layouts {
-            let tests = layout
+            let columns = layout
                 .columns
                 .iter()
-                .map(test)
+                .map(matcher)
                 .collect::<Result<_, EngineError>>()?;
             layouts.insert(
                 name.clone(),
                 ColumnMatchers {
                     layout: layout.clone(),
-                    tests,
+                    columns,
                 },
             );
         }
@@ -162,43 +166,58 @@ impl SubjectMatcher {
         })
     }
 
-    fn classify_record(&mut self, name: &(String, String), record: &str) -> RowOwnership {
-        let cells = json_records(record)
-            .ok()
-            .and_then(|records| records.into_iter().next())
-            .unwrap_or_default();
-        let classify = |tests: &ColumnMatchers, observations: &mut MatchObservations| {
-            let cell = |test: &ColumnMatcher| {
+    /// Records the `schemes` of a quarantined record, for those of its `cells` that have a value.
+    fn observe_schemes(&mut self, scenario: &str, cells: &JsonRecord, schemes: ColumnSchemes) {
+        for (column, schemes) in schemes {
+            let mut values = cells.iter().filter(|(name, _)| *name == column);
+            if values.any(|(_, text)| text.as_ref().is_some_and(|text| text != HIDDEN)) {
+                let observed = &mut self.observations.quarantined_schemes;
+                let columns = observed.entry(scenario.to_owned()).or_default();
+                columns.entry(column).or_default().extend(schemes);
+            }
+        }
+    }
+
+    fn classify_record(&mut self, name: &(String, String), cells: &JsonRecord) -> RowOwnership {
+        let classify = |matchers: &ColumnMatchers, observations: &mut MatchObservations| {
+            let cell = |matcher: &ColumnMatcher| {
                 let text = cells
                     .iter()
-                    .find(|(name, _)| *name == test.column.name)?
+                    .find(|(name, _)| *name == matcher.column.name)?
                     .1
                     .clone()
                     .filter(|text| text != HIDDEN)?;
-                if test.key.is_none() && test.column.form.keyed.is_empty() {
-                    canonical_text(&test.ty, &text)
+                if matcher.key.is_none() && matcher.column.form.keyed.is_empty() {
+                    canonical_text(&matcher.ty, &text)
                 } else {
                     Some(text)
                 }
             };
-            tests.classify(tests.tests.iter().map(cell).collect(), false, observations)
+            matchers.classify(
+                matchers.columns.iter().map(cell).collect(),
+                false,
+                observations,
+            )
         };
 
-        let verdict = self.layouts.get(name).map_or(RowOwnership::Other, |tests| {
-            classify(tests, &mut self.observations)
-        });
+        let verdict = self
+            .layouts
+            .get(name)
+            .map_or(RowOwnership::Other, |matchers| {
+                classify(matchers, &mut self.observations)
+            });
         // The stage may have been renamed.
         let mut alike = self
             .layouts
             .iter()
             .filter(|((scenario, _), _)| *scenario == name.0);
         if !self.layouts.contains_key(name)
-            && alike.any(|(_, tests)| {
-                classify(tests, &mut MatchObservations::default()) != RowOwnership::Other
+            && alike.any(|(_, matchers)| {
+                classify(matchers, &mut MatchObservations::default()) != RowOwnership::Other
             })
         {
             self.observations
-                .outdated
+                .untraceable
                 .insert(format!("the records of `{}` in `{}`", name.1, name.0));
         }
 
@@ -232,17 +251,17 @@ impl ErasureFilter for SubjectMatcher {
     fn columns(&self) -> Vec<&String> {
         self.layouts
             .values()
-            .flat_map(|tests| &tests.tests)
-            .map(|test| &test.column.name)
+            .flat_map(|matchers| &matchers.columns)
+            .map(|matcher| &matcher.column.name)
             .collect()
     }
 
     fn needs(&self, name: &str) -> bool {
-        let mut tests = self.layouts.values().flat_map(|tests| &tests.tests);
+        let mut matchers = self.layouts.values().flat_map(|matchers| &matchers.columns);
         if self.is_quarantine {
             QUARANTINE_COLUMNS.contains(&name)
         } else {
-            tests.any(|test| test.column.name == name)
+            matchers.any(|matcher| matcher.column.name == name)
         }
     }
 
@@ -253,7 +272,7 @@ impl ErasureFilter for SubjectMatcher {
             && self
                 .layouts
                 .values()
-                .all(|tests| !tests.layout.explained.contains(name))
+                .all(|matchers| !matchers.layout.explained.contains(name))
     }
 
     fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {
@@ -271,32 +290,41 @@ impl ErasureFilter for SubjectMatcher {
             };
             verdicts.push(
                 match self.layouts.values().next().filter(|_| !self.is_quarantine) {
-                    Some(tests) => {
-                        let cells: Vec<_> = tests
-                            .tests
+                    Some(matchers) => {
+                        let cells: Vec<_> = matchers
+                            .columns
                             .iter()
-                            .map(|test| cell(&test.column.name))
+                            .map(|matcher| cell(&matcher.column.name))
                             .collect::<Result<_, _>>()?;
-                        let is_subject = |test: &ColumnMatcher| {
-                            test.is_own() && test.column.role.identifier == SUBJECT
+                        let is_subject = |matcher: &ColumnMatcher| {
+                            matcher.is_own() && matcher.column.role.identifier == SUBJECT
                         };
-                        let is_null = |test: &ColumnMatcher, cell: &Option<String>| {
-                            cell.is_none() && batch.column_by_name(&test.column.name).is_some()
+                        let is_null = |matcher: &ColumnMatcher, cell: &Option<String>| {
+                            cell.is_none() && batch.column_by_name(&matcher.column.name).is_some()
                         };
-                        let lacks_subject = tests
-                            .tests
-                            .iter()
-                            .zip(&cells)
-                            .any(|(test, cell)| is_subject(test) && is_null(test, cell));
-                        tests.classify(cells, lacks_subject, &mut self.observations)
+                        let lacks_subject =
+                            matchers.columns.iter().zip(&cells).any(|(matcher, cell)| {
+                                is_subject(matcher) && is_null(matcher, cell)
+                            });
+                        matchers.classify(cells, lacks_subject, &mut self.observations)
                     }
                     None => {
-                        let [scenario, stage, source, record] = QUARANTINE_COLUMNS.map(cell);
+                        let [scenario, stage, source, schemes, record] =
+                            QUARANTINE_COLUMNS.map(cell);
                         let name = (
                             scenario?.unwrap_or_default(),
                             source?.or(stage?).unwrap_or_default(),
                         );
-                        self.classify_record(&name, &record?.unwrap_or_default())
+                        let cells = json_records(&record?.unwrap_or_default())
+                            .ok()
+                            .and_then(|records| records.into_iter().next())
+                            .unwrap_or_default();
+
+                        let verdict = self.classify_record(&name, &cells);
+                        if verdict != RowOwnership::Own {
+                            self.observe_schemes(&name.0, &cells, parse_schemes(schemes?)?);
+                        }
+                        verdict
                     }
                 },
             );
@@ -316,7 +344,7 @@ impl ErasureFilter for SubjectMatcher {
                 })
             {
                 self.observations
-                    .outdated
+                    .untraceable
                     .insert(format!("the column `{}`", field.name()));
             }
         }
@@ -360,14 +388,14 @@ impl ColumnMatchers {
         observations: &mut MatchObservations,
     ) -> RowOwnership {
         let mut present = Vec::new();
-        for (test, cell) in self.tests.iter().zip(cells) {
+        for (matcher, cell) in self.columns.iter().zip(cells) {
             let Some(mut text) = cell else { continue };
             if let (
                 Some(key),
                 Some(EncryptionMask {
                     contract, field, ..
                 }),
-            ) = (&test.key, &test.column.form.encrypted)
+            ) = (&matcher.key, &matcher.column.form.encrypted)
             {
                 let Ok(plain) = decrypt(std::slice::from_ref(key), contract, field, &text) else {
                     observations.has_unreadable = true;
@@ -375,52 +403,54 @@ impl ColumnMatchers {
                 };
                 text = plain;
             }
-            let is_found = !test.find(&text).is_empty();
-            present.push((test, text, is_found));
+            let is_found = !matcher.find(&text).is_empty();
+            present.push((matcher, text, is_found));
         }
 
-        let own = || present.iter().filter(|(test, ..)| test.is_own());
+        let own = || present.iter().filter(|(matcher, ..)| matcher.is_own());
         let found = || {
             own()
                 .filter(|(.., is_found)| *is_found)
-                .map(|(test, ..)| *test)
+                .map(|(matcher, ..)| *matcher)
         };
-        let Some(depth) = found().map(|test| test.depth).min() else {
+        let Some(depth) = found().map(|matcher| matcher.depth).min() else {
             let mut mentions = present.iter().filter(|(.., is_found)| *is_found).peekable();
             let verdict = if mentions.peek().is_some() {
                 RowOwnership::Shared
             } else {
                 RowOwnership::Other
             };
-            observations
-                .mentioned_by
-                .extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
+            observations.mentioned_by.extend(
+                mentions.filter_map(|(matcher, ..)| matcher.column.role.mentioned_by.clone()),
+            );
             return verdict;
         };
 
         // The customer takes precedence over the order ID: orders can be transferred, and IDs
         // reused.
-        let is_ambiguous = |(test, text, is_found): &(&ColumnMatcher, String, bool)| {
-            test.depth < depth && !is_found
-                || test.depth == depth
-                    && test
+        let is_ambiguous = |(matcher, text, is_found): &(&ColumnMatcher, String, bool)| {
+            matcher.depth < depth && !is_found
+                || matcher.depth == depth
+                    && matcher
                         .find(text)
                         .iter()
-                        .any(|known| test.ambiguous.contains(known))
+                        .any(|known| matcher.ambiguous.contains(known))
         };
         if depth > 1 && own().any(is_ambiguous) {
             let keys = own()
-                .filter(|(test, ..)| test.column.is_reliable)
-                .flat_map(|(test, text, _)| test.find(text));
+                .filter(|(matcher, ..)| matcher.column.is_from_same_row)
+                .flat_map(|(matcher, text, _)| matcher.find(text));
             observations.ambiguous_keys.extend(keys.cloned());
             return RowOwnership::Shared;
         }
 
         let differs = |identifier: usize| {
-            own().any(|(test, _, is_found)| !is_found && test.column.role.identifier == identifier)
+            own().any(|(matcher, _, is_found)| {
+                !is_found && matcher.column.role.identifier == identifier
+            })
         };
         if !self.layout.others.is_empty()
-            || found().any(|test| differs(test.column.role.identifier))
+            || found().any(|matcher| differs(matcher.column.role.identifier))
         {
             observations
                 .others
@@ -441,19 +471,19 @@ impl ColumnMatchers {
 
         observations.has_other_subject |= depth == 1
             && (lacks_subject || differs(SUBJECT))
-            && own().all(|(test, ..)| test.column.is_reliable);
+            && own().all(|(matcher, ..)| matcher.column.is_from_same_row);
         // Owning an order does not make the rows that it references the subject's own.
-        for (test, text, _) in own().filter(|(test, text, _)| {
-            test.column.is_reliable && test.depth >= depth && !text.trim().is_empty()
+        for (matcher, text, _) in own().filter(|(matcher, text, _)| {
+            matcher.column.is_from_same_row && matcher.depth >= depth && !text.trim().is_empty()
         }) {
             // The row may predate the most recent masks on its column.
-            let mut keyed = test.column.form.keyed.clone();
+            let mut keyed = matcher.column.form.keyed.clone();
             while keyed
                 .pop_if(|last| !looks_masked(text.as_bytes(), last.mask == Mask::Hash))
                 .is_some()
             {}
             observations.learned.insert(KnownIdentifier {
-                identifier: test.column.role.identifier,
+                identifier: matcher.column.role.identifier,
                 keyed,
                 text: text.clone(),
             });

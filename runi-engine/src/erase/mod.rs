@@ -1,6 +1,6 @@
 //! Erases a data subject's rows from all outputs and quarantines (the GDPR right to erasure).
 //!
-//! - `flow` and `datasets` trace the lineage of every output column, and the masks applied to it.
+//! - `datasets` traces the lineage of every output column, and the masks applied to it.
 //! - `roles` and `targets` determine which columns identify the subject of a row.
 //! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
 //! - `stores` searches files and tables, and deletes rows.
@@ -13,7 +13,6 @@
 //! retried.
 
 mod datasets;
-mod flow;
 mod hash_schemes;
 mod leftovers;
 mod matcher;
@@ -23,7 +22,6 @@ mod stores;
 mod subject;
 mod targets;
 
-pub(crate) use hash_schemes::{ColumnSchemes, InheritedSchemes};
 pub use matcher::SubjectMatcher;
 pub(crate) use report::last_logged_erasure;
 pub use report::{ErasureReport, ErasureStatus, ErasureTargetKind, ErasureTargetReport};
@@ -128,7 +126,7 @@ pub fn erase(
         remove_cluster_temp_files(pipelines, options)?
     };
 
-    let datasets = ErasureDatasets::new(pipelines);
+    let datasets = ErasureDatasets::new(pipelines, options);
     let (contract, field) = subject_field(&datasets.contracts(), request)?;
     let text = canonical_text(&field.ty, &request.value)
         .ok_or_else(|| EraseError::WrongType(field.ty.clone()))?;
@@ -191,14 +189,7 @@ pub fn erase(
     let external = ExternalSchemes::find(&roles.datasets, &targets, options);
     let status = erasure.remove_all(&mut targets, searches, &external);
 
-    let is_empty = |target: &ErasureTarget<'_>| {
-        target.report.found == ErasureMatches::default() && target.report.problems.is_empty()
-    };
-    targets.retain(|target| {
-        target.sink.is_some()
-            || target.report.kind == ErasureTargetKind::Source
-            || !is_empty(target)
-    });
+    targets.retain(ErasureTarget::is_reported);
     targets.sort_by_key(|target| target.report.kind);
     let keys = roles
         .identifiers
@@ -354,16 +345,8 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
         Some(
             "outputs that no sink names any more, and that the run log does not record".to_owned(),
         ),
-        Some(
-            "masked values in columns that no sink writes any more, and free text that only \
-             mentions the person"
-                .to_owned(),
-        ),
-        is_hashed.then(|| {
-            "hashes and tokens of another spelling, and those in quarantines that were made with an \
-             earlier `mask_key` or mask"
-                .to_owned()
-        }),
+        Some("free text that only mentions the person".to_owned()),
+        is_hashed.then(|| "hashes and tokens of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| {
             format!(
                 "goldens and their history in git, such as {}",
@@ -578,7 +561,7 @@ impl Erasure<'_> {
                  erase again, or check these rows yourself";
             problems.extend(
                 observations
-                    .outdated
+                    .untraceable
                     .iter()
                     .map(|part| format!("the person may be in {part}, {why}")),
             );
@@ -647,13 +630,12 @@ impl Erasure<'_> {
                     .values(column.role.identifier)
                     .any(|known| column.form.keyed.starts_with(&known.keyed))
         });
-        let is_open = target.report.kind == ErasureTargetKind::Output
+        let has_no_match = target.report.kind == ErasureTargetKind::Output
             && found.own() + found.shared_rows == 0
             && !has_key;
-        if let Some(column) = target
-            .columns()
-            .find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT)
-        {
+        if let Some(column) = target.columns().find(|column| {
+            has_no_match && column.needs_spelling && column.role.identifier == SUBJECT
+        }) {
             problems.push(format!(
                 "`{}` has no hash of this spelling, but may have one of another; erase again \
                  with the address exactly as the source had it",
@@ -681,11 +663,23 @@ impl Erasure<'_> {
                 .map(|known| known.depth)
                 .min()
         };
-        order.sort_by_key(|(target, _)| (target.identifiers().len() > 1, Reverse(depth(target))));
+        order.sort_by_key(|(target, _)| {
+            let reveals_keys = target.identifiers().len() > 1;
+            (
+                target.includes_outputs,
+                reveals_keys,
+                Reverse(depth(target)),
+            )
+        });
 
         let mut status = ErasureStatus::Finished;
         let mut waits_for: Option<String> = None;
-        for (target, search) in order {
+        for (target, mut search) in order {
+            // The rows that were just removed from those outputs no longer count.
+            if target.includes_outputs && !self.request.is_preview {
+                search = self.match_rows(target, &|store, matcher| store.search(matcher));
+            }
+
             let unmatchable = search.and_then(|(found, observations)| {
                 self.describe(target, found, &observations, has_rows);
                 self.remove(target, waits_for.as_deref())?;

@@ -6,7 +6,7 @@
 
 use super::ErasureRequest;
 use super::datasets::{ErasureColumn, ErasureDatasets};
-use super::flow::ColumnId;
+use crate::lineage::ColumnId;
 use runi_model::contract::{Contract, Field, ForeignKey};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};

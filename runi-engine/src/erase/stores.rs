@@ -109,32 +109,40 @@ impl<'a> ErasureStore<'a> {
         matcher: &mut SubjectMatcher,
     ) -> Result<ErasureMatches, EngineError> {
         let is_former_output = self.target.is_former_output;
-        if (is_former_output || self.target.contract.is_none())
+        if (is_former_output || self.target.contracts.is_empty())
             && let Some(eraser) = self.eraser()?
         {
             return Ok(eraser.search(&self.spec(&|| Ok(())), matcher)?);
         }
 
-        let contract = match self.target.contract {
-            Some(contract) => {
-                let mut contract = contract.clone();
-                contract
-                    .fields
-                    .iter_mut()
-                    .for_each(|field| field.rules.required = None);
-                contract
-            }
-            None => self.searched_contract(matcher)?,
-        };
-
-        // The subject may be in a column that Runi has written, but that this contract lacks.
+        // The subject may be in a column that Runi has written, but that no contract has.
         let mut drift = WARN_ABOUT_DRIFT;
         if is_former_output {
             drift.extra = OnFail::Fail;
         }
 
+        let Some((widest, others)) = self.target.contracts.split_first() else {
+            let contract = self.searched_contract(matcher)?;
+            return self.scan(&Contract { drift, ..contract }, matcher);
+        };
+
+        // Each contract reads the same rows, so the counts do not add up.
+        let mut found = self.scan(&lenient(widest, drift), matcher)?;
+        for contract in others {
+            let more = self.scan(&lenient(contract, WARN_ABOUT_DRIFT), matcher)?;
+            found.rows = found.rows.max(more.rows);
+            found.shared_rows = found.shared_rows.max(more.shared_rows);
+        }
+        Ok(found)
+    }
+
+    fn scan(
+        &self,
+        contract: &Contract,
+        matcher: &mut SubjectMatcher,
+    ) -> Result<ErasureMatches, EngineError> {
         let mut found = ErasureMatches::default();
-        self.read(&Contract { drift, ..contract }, &mut |decoded| {
+        self.read(contract, &mut |decoded| {
             found.count(matcher.match_rows(&decoded.rows.batch)?);
             found.rows += decoded
                 .malformed
@@ -382,4 +390,16 @@ impl<'a> ErasureStore<'a> {
             None => Ok(found),
         }
     }
+}
+
+/// A source's contract without required fields, so that it also reads incomplete files.
+fn lenient(contract: &Contract, drift: DriftPolicy) -> Contract {
+    let mut contract = Contract {
+        drift,
+        ..contract.clone()
+    };
+    for field in &mut contract.fields {
+        field.rules.required = None;
+    }
+    contract
 }

@@ -1,14 +1,16 @@
 //! The targets and columns that an erasure searches.
 
 use super::datasets::{ErasureColumn, ErasureDataset, MaskChain};
-use super::flow::{ColumnId, ValueFlows};
 use super::report::{ErasureTargetKind, ErasureTargetReport};
 use super::roles::{SUBJECT, SubjectRole, SubjectRoles};
+use crate::lineage::{ColumnId, ValueFlows, quarantined_columns};
 use crate::quarantine;
+use runi_io::connector::ErasureMatches;
 use runi_model::contract::Contract;
 use runi_model::diagnostics::quoted_list;
 use runi_model::glob::is_glob;
-use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkNode};
+use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
@@ -19,7 +21,7 @@ pub(super) struct SearchedColumn {
     /// Whether matching ignores case and surrounding whitespace.
     pub(super) ignores_formatting: bool,
     /// Whether the value comes from the same source row as the other columns.
-    pub(super) is_reliable: bool,
+    pub(super) is_from_same_row: bool,
     /// Whether the column holds hashes of unnormalized email addresses, which only match the exact
     /// spelling.
     pub(super) needs_spelling: bool,
@@ -36,6 +38,8 @@ pub(super) struct SearchLayout {
     /// The columns with known lineage. A table can have others, left by earlier versions of its
     /// sink.
     pub(super) explained: BTreeSet<String>,
+    /// The columns whose values come from an upstream column. A redacted column is not among them.
+    pub(super) traced: BTreeSet<String>,
 }
 
 /// The layouts of a quarantine by scenario and stage. Other targets have one, with empty names.
@@ -46,8 +50,11 @@ pub(super) struct ErasureTarget<'a> {
     pub(super) location: DataLocation,
     /// `None` for a source, and for the quarantine in `.runi`.
     pub(super) sink: Option<&'a SinkNode>,
-    /// The contract of a source. `None` for other targets.
-    pub(super) contract: Option<&'a Contract>,
+    /// The contracts with which a source is read to get all searched columns, the widest first. Empty
+    /// for other targets.
+    pub(super) contracts: Vec<&'a Contract>,
+    /// See [`ErasureDataset::includes_outputs`].
+    pub(super) includes_outputs: bool,
     /// Whether this is a source that reads the output of a removed sink. It is then searched like
     /// an output, including its old versions and the columns that its contract lacks.
     pub(super) is_former_output: bool,
@@ -69,6 +76,18 @@ impl ErasureTarget<'_> {
         let is_output = self.report.kind == ErasureTargetKind::Output || self.is_former_output;
 
         is_output && keeps_rows && !self.location.only_appends()
+    }
+
+    /// Whether the report lists it after the search. It omits an empty default quarantine, and an
+    /// output that turned out to be unrelated to the subject.
+    pub(super) fn is_reported(&self) -> bool {
+        let report = &self.report;
+        let is_declared = self.sink.is_some() || report.kind == ErasureTargetKind::Source;
+
+        is_declared && self.columns().next().is_some()
+            || report.found != ErasureMatches::default()
+            || !report.problems.is_empty()
+            || !report.notes.is_empty()
     }
 
     /// The identifiers that locate the subject's own rows.
@@ -127,6 +146,11 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
             .collect(),
     );
 
+    let identifying: BTreeSet<usize> = datasets
+        .columns()
+        .filter_map(|(id, _)| roles.role(&id).map(|_| id.0))
+        .collect();
+
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
         let columns = dataset
@@ -150,17 +174,21 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
             .any(|column| column.role.mentioned_by.is_none());
         describe_derived(&mut report, (at, dataset), has_owners, &revealing, &derived);
 
-        if !layout.columns.is_empty() || !report.problems.is_empty() || !report.notes.is_empty() {
-            let contract = dataset
-                .contracts
-                .first()
-                .copied()
-                .filter(|_| dataset.sink.is_none());
+        // Its older rows may have columns that its scenario no longer derives from the subject.
+        let reads_subject = !dataset.inputs.is_disjoint(&identifying);
+
+        if reads_subject
+            || !layout.columns.is_empty()
+            || !report.problems.is_empty()
+            || !report.notes.is_empty()
+        {
+            let contracts = search_contracts(dataset, &layout);
             let layouts = SearchLayouts::from([(Default::default(), layout)]);
             found.push(ErasureTarget {
                 location: dataset.location.clone(),
                 sink: dataset.sink,
-                contract,
+                contracts,
+                includes_outputs: dataset.includes_outputs,
                 is_former_output: false,
                 layouts,
                 report,
@@ -177,6 +205,30 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
         );
     }
     found
+}
+
+/// See [`ErasureTarget::contracts`]. Scenarios can read different columns of the same source.
+fn search_contracts<'a>(dataset: &ErasureDataset<'a>, layout: &SearchLayout) -> Vec<&'a Contract> {
+    if dataset.sink.is_some() {
+        return Vec::new();
+    }
+
+    let mut candidates = dataset.contracts.clone();
+    candidates.sort_by_key(|contract| Reverse(contract.fields.len()));
+
+    // A contract can lead from one identifier to another only if it has both.
+    let has = |contract: &Contract, name: &str| contract.field(name).is_some();
+    let mut chosen: Vec<&Contract> = Vec::new();
+    for candidate in candidates {
+        let covers = |wider: &&Contract| {
+            let mut columns = layout.columns.iter();
+            columns.all(|it| !has(candidate, &it.name) || has(wider, &it.name))
+        };
+        if !chosen.iter().any(covers) {
+            chosen.push(candidate);
+        }
+    }
+    chosen
 }
 
 /// Reports data that an output derives from the subject, apart from their own rows. `has_owners` is
@@ -263,6 +315,9 @@ fn layout<'n>(
         layout
             .explained
             .extend(column.form.is_some().then(|| name.clone()));
+        layout
+            .traced
+            .extend((!column.flow.origins.is_empty()).then(|| name.clone()));
         let (Some(role), Some(form)) = (role(&ids, &column), column.form) else {
             continue;
         };
@@ -276,18 +331,18 @@ fn layout<'n>(
         layout
             .others
             .extend(roles.joined.clone().filter(|_| column.flow.is_self_joined));
-        let is_reliable = !column.flow.is_joined;
-        if !is_reliable {
+        let is_from_same_row = !column.flow.is_joined;
+        if !is_from_same_row {
             layout.joined.clone_from(&roles.joined);
         }
 
-        let needs_spelling = is_email && !form.keyed.is_empty() && !column.flow.has_one_case;
+        let needs_spelling = is_email && !form.keyed.is_empty() && column.flow.has_mixed_case;
         layout.columns.push(SearchedColumn {
             name: name.clone(),
             role,
             form,
             ignores_formatting,
-            is_reliable,
+            is_from_same_row,
             needs_spelling,
         });
     }
@@ -306,42 +361,9 @@ fn stages(roles: &SubjectRoles<'_>, pipeline: &Pipeline, traced: &[ValueFlows]) 
         })
     };
 
-    let mut found = BTreeMap::new();
-    for (node, flows) in pipeline.nodes.iter().zip(traced) {
-        found.extend(
-            ["checks", "then", "contract"]
-                .map(|part| (format!("{}:{part}", node.name), layout_of(flows))),
-        );
-        // A record can have a step's input columns, and a file can use former field names.
-        let mut all = flows.clone();
-        match &node.kind {
-            NodeKind::Rows(rows) => {
-                all.extend(traced.get(rows.input.index()).cloned().unwrap_or_default())
-            }
-            NodeKind::Source(source) => {
-                let renamed = source
-                    .contract
-                    .iter()
-                    .flat_map(|binding| &binding.contract.renamed);
-                all.extend(
-                    renamed
-                        .filter_map(|name| Some((name.from.clone(), flows.get(&name.to)?.clone()))),
-                );
-            }
-            NodeKind::Query(_) => {}
-        }
-        found.insert(node.name.clone(), layout_of(&all));
-    }
-
-    found.extend(pipeline.sinks.iter().filter_map(|sink| {
-        Some((
-            format!("sink:{}", sink.name),
-            layout_of(traced.get(sink.input.index())?),
-        ))
-    }));
-    found
+    quarantined_columns(pipeline, traced)
         .into_iter()
-        .map(|(stage, layout)| ((pipeline.scenario.clone(), stage), layout))
+        .map(|(stage, flows)| ((pipeline.scenario.clone(), stage), layout_of(&flows)))
         .collect()
 }
 
@@ -373,7 +395,8 @@ fn add_quarantines<'a>(
                 targets.push(ErasureTarget {
                     location,
                     sink,
-                    contract: None,
+                    contracts: Vec::new(),
+                    includes_outputs: false,
                     is_former_output: false,
                     layouts: layouts.clone(),
                     report,

@@ -1,7 +1,7 @@
 //! Collects quarantined rows in a batch.
 
 use super::examples::{QuarantineExample, QuarantineExamples};
-use super::{QuarantineReason, cause, schema};
+use super::{QuarantineReason, StageSchemes, cause, schema};
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, Int64Builder, ListBuilder, RecordBatch, StringViewBuilder};
 use arrow::buffer::BooleanBuffer;
@@ -25,6 +25,7 @@ pub struct QuarantineBuilder {
     run_id: String,
     scenario: String,
     privacy: Arc<SourcePrivacy>,
+    stage_schemes: Arc<StageSchemes>,
     /// Whether sensitive cells are shown.
     raw_allowed: bool,
     examples: Arc<QuarantineExamples>,
@@ -33,6 +34,7 @@ pub struct QuarantineBuilder {
     titles: ListBuilder<StringViewBuilder>,
     errors: ListBuilder<StringViewBuilder>,
     contract: StringViewBuilder,
+    hash_schemes: StringViewBuilder,
     source: StringViewBuilder,
     file: StringViewBuilder,
     row: Int64Builder,
@@ -96,6 +98,7 @@ impl QuarantineBuilder {
             run_id: run_id.to_owned(),
             scenario: scenario.to_owned(),
             privacy: Arc::default(),
+            stage_schemes: Arc::default(),
             raw_allowed: false,
             examples: Arc::default(),
             stage: deduplicating_builder(),
@@ -103,6 +106,7 @@ impl QuarantineBuilder {
             titles: ListBuilder::with_capacity(deduplicating_builder(), 0),
             errors: ListBuilder::with_capacity(StringViewBuilder::with_capacity(0), 0),
             contract: deduplicating_builder(),
+            hash_schemes: deduplicating_builder(),
             source: deduplicating_builder(),
             file: deduplicating_builder(),
             row: Int64Builder::with_capacity(0),
@@ -116,6 +120,12 @@ impl QuarantineBuilder {
     #[must_use]
     pub fn with_sources(mut self, privacy: Arc<SourcePrivacy>) -> Self {
         self.privacy = privacy;
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn with_hash_schemes(mut self, schemes: Arc<StageSchemes>) -> Self {
+        self.stage_schemes = schemes;
         self
     }
 
@@ -231,6 +241,7 @@ impl QuarantineBuilder {
             shrink(self.titles.finish()),
             shrink(self.errors.finish()),
             shrink(self.contract.finish()),
+            shrink(self.hash_schemes.finish()),
             shrink(self.source.finish()),
             shrink(self.file.finish()),
             shrink(self.row.finish()),
@@ -370,6 +381,8 @@ impl QuarantineBuilder {
         self.errors.append(true);
 
         self.contract.append_option(contract);
+        self.hash_schemes
+            .append_option(self.stage_schemes.of(position.source.unwrap_or(stage)));
         self.source.append_option(position.source);
         self.file.append_option(position.file.as_deref());
         self.row

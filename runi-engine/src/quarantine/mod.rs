@@ -13,9 +13,11 @@
 mod builder;
 mod cause;
 mod examples;
+mod schemes;
 
 pub use builder::QuarantineBuilder;
 pub use examples::{QuarantineExample, QuarantineExamples};
+pub(crate) use schemes::{StageSchemes, parse_schemes};
 
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
@@ -118,6 +120,7 @@ pub fn schema() -> SchemaRef {
         string_list("titles"),
         string_list("errors"),
         text("contract").with_nullable(true),
+        text("hash_schemes").with_nullable(true),
         text("source").with_nullable(true),
         text("file").with_nullable(true),
         number("row").with_nullable(true),

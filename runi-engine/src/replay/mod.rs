@@ -17,6 +17,8 @@ pub use corrections::{CorrectionError, CorrectionErrorKind};
 pub use pending::PendingRecord;
 
 use crate::error::EngineError;
+use crate::labels::load_source_states;
+use crate::lineage::InheritedSchemes;
 use crate::run::{RunOptions, RunOutcome, run};
 use input::{ADDRESS, ReplayCsv, SCHEME, cell, originals, with_path};
 use runi_formats::plain::JsonRecord;
@@ -196,6 +198,8 @@ impl<'a> QuarantineReplay<'a> {
             })
             .collect();
 
+        let schemes = self.current_schemes()?;
+
         let mut done = ReplayOutcome::default();
         let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<ReplayAttempt<'_>>> =
             BTreeMap::new();
@@ -206,7 +210,7 @@ impl<'a> QuarantineReplay<'a> {
             else {
                 continue;
             };
-            match self.check(record, &cells, &own) {
+            match self.check(record, &cells, &own, &schemes) {
                 Ok(group) => groups
                     .entry(group)
                     .or_default()
@@ -219,7 +223,8 @@ impl<'a> QuarantineReplay<'a> {
         }
 
         for ((id, during), attempts) in groups {
-            let Some((.., source)) = self.pipeline.sources().find(|(node, _)| node.id == id) else {
+            let Some((node, source)) = self.pipeline.sources().find(|(node, _)| node.id == id)
+            else {
                 continue;
             };
             let Some(binding) = &source.contract else {
@@ -267,6 +272,7 @@ impl<'a> QuarantineReplay<'a> {
                 &self.pipeline_for(id, during),
                 &RunOptions {
                     replayed,
+                    replayed_schemes: BTreeMap::from([(id, schemes.of_stage(&node.name))]),
                     connectors,
                     ..self.options.clone()
                 },
@@ -282,12 +288,21 @@ impl<'a> QuarantineReplay<'a> {
         Ok(done)
     }
 
+    /// The hash schemes that the sources have now. Their states are only read if a record has hashes.
+    fn current_schemes(&self) -> Result<InheritedSchemes, EngineError> {
+        if self.pending.iter().all(|it| it.hash_schemes.is_empty()) {
+            return Ok(InheritedSchemes::default());
+        }
+        Ok(load_source_states(self.pipeline, self.options)?.hash_schemes)
+    }
+
     /// The source and the interval of a record, or why it cannot be replayed with these cells.
     fn check<'r>(
         &self,
         record: &PendingRecord,
         cells: &JsonRecord,
         log: &[&'r RunRecord],
+        schemes: &InheritedSchemes,
     ) -> Result<(NodeId, Option<&'r String>), UnreplayableRecord> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
         let run = run.ok_or(UnreplayableRecord::UnknownRun)?;
@@ -300,6 +315,18 @@ impl<'a> QuarantineReplay<'a> {
             source.ok_or_else(|| UnreplayableRecord::UnknownSource(record.source.clone()))?;
         if let Some(why) = rules::unsupported_source_reason(self.pipeline, node.id, source) {
             return Err(UnreplayableRecord::UnsupportedSource(why));
+        }
+
+        // A column that the source no longer has is not replayed.
+        let current = schemes.of_stage(&node.name);
+        for (column, stored) in &record.hash_schemes {
+            let is_outdated = match current.get(column) {
+                Some(current) => !stored.is_subset(current),
+                None => node.schema.names().any(|name| name == column),
+            };
+            if is_outdated {
+                return Err(UnreplayableRecord::OutdatedHash(column.clone()));
+            }
         }
 
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
@@ -467,6 +494,11 @@ enum UnreplayableRecord {
     UnknownSource(String),
     #[error("cannot be replayed: {0}; correct its source, and run the scenario again")]
     UnsupportedSource(String),
+    #[error(
+        "has a hash in `{0}` from another mask key or mask than its source has now; run the \
+         scenario again, which quarantines the current row"
+    )]
+    OutdatedHash(String),
     #[error("has `{name}`, which is not a field of `{contract}`")]
     UnknownField { name: String, contract: String },
     #[error("could not be split into cells; write them into its `record`")]

@@ -5,6 +5,7 @@
 
 use super::input::{ADDRESS, json_fields};
 use crate::error::EngineError;
+use crate::lineage::ColumnSchemes;
 use crate::quarantine;
 use crate::run::RunOptions;
 use arrow::array::RecordBatch;
@@ -39,6 +40,8 @@ pub struct PendingRecord {
     pub(super) run_id: String,
     #[serde(skip)]
     pub(super) rules: Vec<String>,
+    #[serde(skip)]
+    pub(super) hash_schemes: ColumnSchemes,
 }
 
 /// A row of a scenario's quarantine.
@@ -332,5 +335,6 @@ fn entry(
         record,
         run_id,
         rules: string_list("rules")?,
+        hash_schemes: quarantine::parse_schemes(text("hash_schemes")?)?,
     }))))
 }

@@ -9,7 +9,7 @@ use super::stream::StreamBatch;
 use crate::error::EngineError;
 use crate::labels::IncompleteColumn;
 use crate::mask::MaskKeys;
-use crate::quarantine::{QuarantineBuilder, QuarantineExamples};
+use crate::quarantine::{QuarantineBuilder, QuarantineExamples, StageSchemes};
 use arrow::datatypes::SchemaRef;
 use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
@@ -65,6 +65,7 @@ pub(crate) struct RunContext {
     pub(crate) recorded: bool,
     /// Which cells of the source records may be shown.
     pub(crate) privacy: Arc<SourcePrivacy>,
+    pub(crate) stage_schemes: Arc<StageSchemes>,
     /// Set by a signal.
     pub(crate) interrupt: Arc<AtomicBool>,
     /// Set by the first worker that fails.
@@ -115,6 +116,7 @@ impl RunContext {
     pub(crate) fn quarantine(&self) -> QuarantineBuilder {
         QuarantineBuilder::new(&self.run_id, &self.scenario)
             .with_sources(Arc::clone(&self.privacy))
+            .with_hash_schemes(Arc::clone(&self.stage_schemes))
             .with_raw_rows(self.raw_quarantine)
             .with_examples(Arc::clone(&self.examples))
     }

@@ -9,8 +9,9 @@ use super::key_origin::key_origin;
 use super::stale_sources::reject_abandoned_sources;
 use super::tombstones::SharedTombstones;
 use crate::error::EngineError;
-use crate::labels::{IncompleteColumn, StoredSources, check_sources};
+use crate::labels::{IncompleteColumn, StoredSources, load_source_states};
 use crate::mask::MaskKeys;
+use crate::quarantine::StageSchemes;
 use crate::status::is_missing;
 use runi_io::connector::{Connector, StateTarget, StoredState};
 use runi_io::dataset::{
@@ -247,7 +248,6 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .get(&column.name)
             .and_then(|masked| masked.upstream),
         schemes: BTreeSet::new(),
-        rehashed_at: None,
     };
 
     DatasetLayout {
@@ -265,6 +265,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .map(|column| column.name().to_owned())
             .collect(),
         hash_key: None,
+        rehashed_at: None,
     }
 }
 
@@ -423,7 +424,7 @@ impl Datasets {
         keys: &MaskKeys,
     ) -> Result<Self, EngineError> {
         // A conflict of a sink is reported first, because it may also affect a source.
-        let sources = check_sources(pipeline, options);
+        let sources = load_source_states(pipeline, options);
         let unknown = StoredSources::default();
         let known = sources.as_ref().unwrap_or(&unknown);
         let mut datasets = Self::of_sinks(pipeline, options, keys, known)?;
@@ -510,7 +511,7 @@ impl Datasets {
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let mut datasets = self.clone();
-        let current = check_sources(pipeline, options)?;
+        let current = load_source_states(pipeline, options)?;
 
         for (source, columns) in current.labeled_columns {
             let known = datasets.sources.labeled_columns.entry(source).or_default();
@@ -548,6 +549,11 @@ impl Datasets {
             privacy.hide(source, columns.iter().cloned());
         }
         privacy
+    }
+
+    /// The `hash_schemes` that the quarantine records for each stage.
+    pub(super) fn stage_schemes(&self) -> StageSchemes {
+        self.sources.hash_schemes.by_stage()
     }
 
     /// The loads that have written the sources.

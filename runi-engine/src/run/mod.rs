@@ -97,6 +97,7 @@ pub(crate) use timeout::with_timeout;
 pub use turn::CommitTurn;
 
 use crate::error::EngineError;
+use crate::lineage::ColumnSchemes;
 use crate::mask::MaskKeys;
 use crate::quarantine::{QuarantineExample, QuarantineExamples};
 use crate::status::InputVersions;
@@ -163,6 +164,8 @@ pub struct RunOptions {
     /// The records that a [replay](crate::replay) reads in place of a source. They are written
     /// regardless of what earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
+    /// The hash schemes of the source that the `replayed` records stand in for.
+    pub replayed_schemes: BTreeMap<NodeId, ColumnSchemes>,
     pub stream: StreamOptions,
     /// The connectors for sources and sinks.
     pub connectors: Connectors,
@@ -223,6 +226,7 @@ impl RunOptions {
             resolution: Resolution::Strict,
             hashes_inputs: false,
             replayed: Vec::new(),
+            replayed_schemes: BTreeMap::new(),
             stream: StreamOptions::default(),
             connectors,
             workers: None,
@@ -608,6 +612,7 @@ fn attempt(
         },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
+        stage_schemes: Arc::new(start.datasets.stage_schemes()),
         datasets: start.datasets,
         is_forced: options.force,
         rewrites: options.rewrites,

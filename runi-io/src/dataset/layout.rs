@@ -26,6 +26,10 @@ pub struct DatasetLayout {
     /// if there are no such columns, or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_key: Option<Fingerprint>,
+    /// When the last load started that removed a [`HashScheme`] from a column, or dropped such a
+    /// column. The older files of a versioned table keep those hashes until a vacuum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehashed_at: Option<DateTime<Utc>>,
 }
 
 /// Which mask keys of a run were generated in its `.runi`, rather than provided by a user or a
@@ -62,10 +66,6 @@ pub struct StoredColumn {
     /// `mask`. Use [`StoredColumn::hash_schemes`] to get all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub schemes: BTreeSet<HashScheme>,
-    /// When the last load started that replaced values of another hash scheme. The older files of a
-    /// versioned table keep those values until a vacuum.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rehashed_at: Option<DateTime<Utc>>,
 }
 
 /// Identifies a sequence of `hash` and `tokenise` masks together with their
@@ -99,6 +99,11 @@ impl StoredColumn {
 
     /// Records the schemes that its values have before its own mask.
     pub fn set_input_schemes(&mut self, inputs: &BTreeSet<HashScheme>) {
+        if self.mask.as_ref().is_some_and(Mask::erases_value) {
+            self.schemes.clear();
+            return;
+        }
+
         let masked = |input: &HashScheme| self.masked_scheme(Some(*input)).unwrap_or(*input);
         self.schemes = inputs.iter().map(masked).collect();
     }
@@ -115,11 +120,6 @@ impl StoredColumn {
     fn masked_scheme(&self, input: Option<HashScheme>) -> Option<HashScheme> {
         let mask = self.mask.as_ref().filter(|mask| mask.is_keyed())?;
         Some(HashScheme::new(input, mask, self.mask_key?))
-    }
-
-    /// Whether its values may have a hash scheme that those of `planned` lack.
-    pub(super) fn has_other_schemes(&self, planned: &Self) -> bool {
-        !self.hash_schemes().is_subset(&planned.hash_schemes())
     }
 
     /// Whether some values may have bypassed one of the `current` upstream masks.
@@ -408,24 +408,24 @@ impl DatasetLayout {
         })
     }
 
-    /// Whether a column has a [`HashScheme`] that it lacks in `planned`.
+    /// Whether a column has a [`HashScheme`] that it lacks in `planned`, which may also have dropped
+    /// the column.
     pub(super) fn has_other_schemes(&self, planned: &Self) -> bool {
-        let predecessor = self.predecessors();
-        planned.columns.iter().any(|column| {
-            predecessor(column).is_some_and(|stored| stored.has_other_schemes(column))
+        self.columns.iter().any(|stored| {
+            let schemes = stored.hash_schemes();
+            let keeps_schemes = |column: &StoredColumn| {
+                (column.name == stored.name || column.former_names.contains(&stored.name))
+                    && schemes.is_subset(&column.hash_schemes())
+            };
+            !schemes.is_empty() && !planned.columns.iter().any(keeps_schemes)
         })
     }
 
-    /// Sets [`StoredColumn::rehashed_at`] for a load that started at `time`, and that has replaced
+    /// Sets [`DatasetLayout::rehashed_at`] for a load that started at `time`, and that has replaced
     /// the `stored` layout with this one.
     pub(super) fn record_rehash(&mut self, stored: &Self, time: DateTime<Utc>) {
-        let predecessor = stored.predecessors();
-        for column in &mut self.columns {
-            if let Some(stored) = predecessor(column) {
-                let rehashed_at = stored.has_other_schemes(column).then_some(time);
-                column.rehashed_at = column.rehashed_at.max(stored.rehashed_at).max(rehashed_at);
-            }
-        }
+        let rehashed_at = stored.has_other_schemes(self).then_some(time);
+        self.rehashed_at = stored.rehashed_at.max(rehashed_at);
     }
 
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the

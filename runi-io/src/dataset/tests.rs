@@ -218,7 +218,6 @@ fn column(name: &str) -> StoredColumn {
         mask_key: None,
         upstream_masks: None,
         schemes: BTreeSet::new(),
-        rehashed_at: None,
     }
 }
 

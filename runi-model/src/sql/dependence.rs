@@ -87,7 +87,7 @@ impl From<Influence> for Dependence {
 /// value the cell retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct MaskSet(u8);
+pub struct MaskSet(u16);
 
 impl MaskSet {
     pub const NONE: Self = Self(0);
@@ -109,7 +109,11 @@ impl MaskSet {
     pub const ALONE: Self = Self(32);
     /// Flag: the value can be recovered from every cell.
     pub const EVERY: Self = Self(64);
-    pub const ALL: Self = Self(u8::MAX);
+    /// Flag: at most the case and the surrounding whitespace of the text have changed.
+    pub const SAME_LETTERS: Self = Self(256);
+    /// Flag: some cells may keep the value's own case. `lower` and `upper` clear it.
+    pub const OWN_CASE: Self = Self(512);
+    pub const ALL: Self = Self(1023);
     /// All masks, but only some cells have the value.
     pub const SOME: Self = Self(Self::ALL.0 & !Self::EVERY.0);
     /// The other cells hold constants. An average over both could be pushed across a `generalise`
@@ -130,8 +134,8 @@ impl MaskSet {
     /// the value.
     #[must_use]
     pub fn in_both(self, other: Self) -> Self {
-        self.and(other)
-            .or(self.or(other).and(Self::VALUE.or(Self::ALONE)))
+        let in_either = Self::VALUE.or(Self::ALONE).or(Self::OWN_CASE);
+        self.and(other).or(self.or(other).and(in_either))
     }
 
     #[must_use]

@@ -44,7 +44,6 @@ impl Fixture {
             mask_key: None,
             upstream_masks: None,
             schemes: BTreeSet::new(),
-            rehashed_at: None,
         };
         let dataset = DatasetSpec {
             owner: DatasetOwner {

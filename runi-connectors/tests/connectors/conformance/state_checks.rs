@@ -299,7 +299,7 @@ pub(super) fn a_changed_mask_is_rejected_if_rows_are_kept(fixture: &Fixture) {
             load.run();
 
             let mut expected = load.dataset.layout.clone();
-            expected.columns[1].rehashed_at = Some(load.dataset.started_at);
+            expected.rehashed_at = Some(load.dataset.started_at);
             assert_eq!(fixture.stored().state.unwrap().layout, expected);
         }
     }

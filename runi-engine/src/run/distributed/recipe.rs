@@ -3,6 +3,7 @@
 use super::placement::TaskLayout;
 use crate::error::EngineError;
 use crate::labels::IncompleteColumn;
+use crate::quarantine::StageSchemes;
 use crate::run::context::RunContext;
 use crate::run::since::OldRecords;
 use chrono::{DateTime, Utc};
@@ -34,6 +35,7 @@ pub(super) struct RunRecipe {
     pub(super) hashes_inputs: bool,
     pub(super) recorded: bool,
     pub(super) privacy: SourcePrivacy,
+    pub(super) stage_schemes: StageSchemes,
     /// The steps that the driver runs in slices.
     pub(super) sliced_steps: Vec<String>,
     /// By name.

@@ -172,6 +172,7 @@ impl Host {
             examples: Arc::default(),
             recorded: recipe.recorded,
             privacy: Arc::new(recipe.privacy.clone()),
+            stage_schemes: Arc::new(recipe.stage_schemes.clone()),
             interrupt: Arc::default(),
             failed: AtomicBool::new(false),
         })

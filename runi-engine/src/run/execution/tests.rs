@@ -58,6 +58,7 @@ fn context() -> RunContext {
         examples: Arc::default(),
         recorded: false,
         privacy: Arc::default(),
+        stage_schemes: Arc::default(),
         interrupt: Arc::new(AtomicBool::new(false)),
         failed: AtomicBool::new(false),
     }

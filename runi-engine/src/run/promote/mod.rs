@@ -16,7 +16,7 @@ use super::identity::{has_unhashed_inputs, identity};
 use super::{RunOptions, recover, row_times, unordered_rows};
 use crate::erase::last_logged_erasure;
 use crate::error::EngineError;
-use crate::labels::{StoredSources, check_sources};
+use crate::labels::{StoredSources, load_source_states};
 use crate::mask::keys::mask_keys;
 use crate::quarantine;
 use crate::status::{InputVersions, locate_dataset};
@@ -373,7 +373,7 @@ impl Promotion<'_> {
     /// The states of the sources in the environment of the run.
     fn sources(&self, options: &RunOptions) -> Result<StoredSources, EngineError> {
         // The commands that other errors suggest are for the target environment.
-        check_sources(&self.pipeline, &self.source_options(options)).map_err(|error| {
+        load_source_states(&self.pipeline, &self.source_options(options)).map_err(|error| {
             let environment = shell_word(&self.redirect.environment);
             let in_source = |command: &str| format!("{command} --env {environment}");
             EngineError::Storage(StorageError::External {

@@ -5,7 +5,7 @@
 
 use super::batch::StagedOutputs;
 use crate::error::EngineError;
-use crate::labels::check_sources;
+use crate::labels::load_source_states;
 use crate::mask::MaskKeys;
 use crate::quarantine::default_sink;
 use crate::run::RunOptions;
@@ -162,7 +162,7 @@ impl CheckpointFile {
         if sink.adds_files() {
             let mut planned = layout_with_keys(sink, keys);
             // The run reports the errors of its sources later.
-            if let Ok(sources) = check_sources(pipeline, options) {
+            if let Ok(sources) = load_source_states(pipeline, options) {
                 sources.hash_schemes.add_to(sink, &mut planned);
             }
 

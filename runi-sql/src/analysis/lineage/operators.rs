@@ -329,6 +329,8 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
         .or(MaskSet::PARTIAL)
         .or(is_value)
         .or(MaskSet::EVERY);
+    let same_letters = same_text.or(MaskSet::SAME_LETTERS);
+    let same_case = same_letters.or(MaskSet::OWN_CASE);
 
     match expr {
         Expr::Alias(_) => MaskSet::ALL,
@@ -373,9 +375,9 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
         },
         Expr::Not(_) | Expr::Negative(_) => MaskSet::VALUE,
         Expr::ScalarFunction(function) => match (function.name(), function.args.as_slice()) {
-            ("lower" | "upper" | "initcap" | "btrim" | "ltrim" | "rtrim", [_])
-            | ("coalesce" | "nvl", _) => same_text,
-            ("nullif", [_, other]) if is_empty_string(other) => same_text,
+            ("lower" | "upper", [_]) => same_letters,
+            ("initcap" | "btrim" | "ltrim" | "rtrim", [_]) | ("coalesce" | "nvl", _) => same_case,
+            ("nullif", [_, other]) if is_empty_string(other) => same_case,
             // These compare the value with another one.
             ("greatest" | "least" | "nullif", _) => is_value,
             (CONCAT, args) => masks_after_concat(args.iter()),

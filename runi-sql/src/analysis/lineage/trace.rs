@@ -167,7 +167,9 @@ impl PlanLineage {
                     .or(MaskSet::PARTIAL)
                     .or(MaskSet::VALUE)
                     .or(MaskSet::ALONE)
-                    .or(MaskSet::EVERY);
+                    .or(MaskSet::EVERY)
+                    .or(MaskSet::SAME_LETTERS)
+                    .or(MaskSet::OWN_CASE);
                 self.read(
                     (OperatorKind::Computation, masks_after(expr).and(masks)),
                     &cast.expr,

@@ -103,6 +103,7 @@ impl PlacedRun {
             hashes_inputs: context.hashes_inputs,
             recorded: context.recorded,
             privacy: (*context.privacy).clone(),
+            stage_schemes: (*context.stage_schemes).clone(),
             sliced_steps: context.slices.keys().cloned().collect(),
             sources: self.sources,
             layout: self.placement.layout.clone(),

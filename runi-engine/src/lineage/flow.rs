@@ -3,6 +3,7 @@
 //! Sink lineage only records that a column is computed. Erasure needs more detail: `lower(email)`
 //! still identifies the same person, but `id + 1` identifies a different one.
 
+use super::joins::RowSources;
 use runi_model::ir::{
     NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode, SourceNode,
 };
@@ -12,69 +13,66 @@ use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A dataset index and a column name.
-pub(super) type ColumnId = (usize, String);
+pub(crate) type ColumnId = (usize, String);
 
 /// Where the values of a column come from.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ValueFlow {
-    pub(super) origins: BTreeSet<ColumnId>,
+pub(crate) struct ValueFlow {
+    pub(crate) origins: BTreeSet<ColumnId>,
     /// Whether the value can differ from those of its origins.
-    pub(super) is_computed: bool,
+    pub(crate) is_computed: bool,
     /// Whether the string's case or surrounding whitespace may have changed.
-    pub(super) is_cleaned: bool,
-    /// Whether a step has converted the string to lower or upper case.
-    pub(super) has_one_case: bool,
-    pub(super) is_aggregated: bool,
+    pub(crate) is_cleaned: bool,
+    /// Whether some values have not been converted to lower or upper case.
+    pub(crate) has_mixed_case: bool,
+    pub(crate) is_aggregated: bool,
     /// Whether the other cells of a row may come from another row.
-    pub(super) is_joined: bool,
+    pub(crate) is_joined: bool,
     /// Whether that row may belong to the same dataset, as with an employee's manager.
-    pub(super) is_self_joined: bool,
+    pub(crate) is_self_joined: bool,
 }
 
-pub(super) type ValueFlows = BTreeMap<String, ValueFlow>;
+pub(crate) type ValueFlows = BTreeMap<String, ValueFlow>;
 
 impl ValueFlow {
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.origins.extend(other.origins.iter().cloned());
         self.is_computed |= other.is_computed;
         self.is_cleaned |= other.is_cleaned;
-        self.has_one_case |= other.has_one_case;
+        self.has_mixed_case |= other.has_mixed_case;
         self.is_aggregated |= other.is_aggregated;
         self.is_joined |= other.is_joined;
         self.is_self_joined |= other.is_self_joined;
     }
 
-    /// Adds a column that `sql` reads.
-    fn add(&mut self, other: Option<&Self>, how: Dependence, sql: &str) {
+    /// Adds a column that the value is computed from.
+    fn add(&mut self, other: Option<&Self>, how: Dependence) {
         let Some(other) = other.filter(|_| how.influence != Influence::Count) else {
             return;
         };
-        self.merge(other);
-        // The privacy proof also accepts stripped punctuation, but the result could then identify a
-        // different person.
-        let only_cleans = how.masks.has(MaskSet::PARTIAL)
-            && !words(sql)
-                .iter()
-                .any(|word| word.ends_with("replace") || word == "translate");
+
+        let mut read = other.clone();
         match how.influence {
             Influence::Identity => {}
-            Influence::Transformation if only_cleans => {
-                self.is_cleaned = true;
-                self.has_one_case |= words(sql)
-                    .iter()
-                    .any(|word| word == "lower" || word == "upper");
+            // Without its punctuation, for example, a value could identify a different person.
+            Influence::Transformation if how.masks.has(MaskSet::SAME_LETTERS) => {
+                read.is_cleaned = true;
+                read.has_mixed_case &= how.masks.has(MaskSet::OWN_CASE);
             }
             influence => {
-                self.is_computed = true;
-                self.is_aggregated |= influence == Influence::Aggregation;
+                read.is_computed = true;
+                read.has_mixed_case = true;
+                read.is_aggregated |= influence == Influence::Aggregation;
             }
         }
+        self.merge(&read);
     }
 
     /// A conservative union of `flows`, for SQL that cannot be analyzed.
     fn union_of<'a>(flows: impl Iterator<Item = &'a Self>) -> Self {
         let mut all = Self {
             is_computed: true,
+            has_mixed_case: true,
             ..Self::default()
         };
         flows.for_each(|flow| all.merge(flow));
@@ -83,7 +81,7 @@ impl ValueFlow {
 }
 
 /// Traces the columns of each node. `datasets` returns the datasets that a source reads.
-pub(super) fn trace<'a>(
+pub(crate) fn trace<'a>(
     pipeline: &'a Pipeline,
     datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>,
 ) -> Vec<ValueFlows> {
@@ -94,6 +92,7 @@ pub(super) fn trace<'a>(
                 let read = datasets(source);
                 let flow = |name: &str| ValueFlow {
                     origins: read.iter().map(|at| (*at, name.to_owned())).collect(),
+                    has_mixed_case: true,
                     ..ValueFlow::default()
                 };
                 node.schema
@@ -116,6 +115,47 @@ pub(super) fn trace<'a>(
     traced
 }
 
+/// The columns of the quarantined records, by the name of their source or stage. `traced` is the
+/// result of [`trace`].
+pub(crate) fn quarantined_columns(
+    pipeline: &Pipeline,
+    traced: &[ValueFlows],
+) -> BTreeMap<String, ValueFlows> {
+    let mut by_stage = BTreeMap::new();
+    for (node, flows) in pipeline.nodes.iter().zip(traced) {
+        for part in ["checks", "then", "contract"] {
+            by_stage.insert(format!("{}:{part}", node.name), flows.clone());
+        }
+
+        // A record can have a step's input columns, and a file can use former field names.
+        let mut all = flows.clone();
+        match &node.kind {
+            NodeKind::Rows(rows) => {
+                all.extend(traced.get(rows.input.index()).cloned().unwrap_or_default())
+            }
+            NodeKind::Source(source) => {
+                let renamed = source
+                    .contract
+                    .iter()
+                    .flat_map(|binding| &binding.contract.renamed);
+                all.extend(
+                    renamed
+                        .filter_map(|name| Some((name.from.clone(), flows.get(&name.to)?.clone()))),
+                );
+            }
+            NodeKind::Query(_) => {}
+        }
+        by_stage.insert(node.name.clone(), all);
+    }
+
+    for sink in &pipeline.sinks {
+        if let Some(flows) = traced.get(sink.input.index()) {
+            by_stage.insert(format!("sink:{}", sink.name), flows.clone());
+        }
+    }
+    by_stage
+}
+
 fn trace_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueFlows {
     for action in &step.actions {
         match action {
@@ -133,7 +173,7 @@ fn trace_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> Val
                             typed
                                 .reads
                                 .iter()
-                                .for_each(|(read, how)| flow.add(before.get(read), *how, sql));
+                                .for_each(|(read, how)| flow.add(before.get(read), *how));
                             schema.columns.retain(|column| column.name != *name);
                             schema.columns.push(Column {
                                 name: name.clone(),
@@ -183,40 +223,24 @@ fn trace_query(
     let schemas = query.views.iter().filter_map(|(name, id)| {
         Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
     });
+    let schemas: Vec<_> = schemas.collect();
     let views: BTreeMap<&str, &ValueFlows> = query
         .views
         .iter()
         .filter_map(|(name, id)| Some((name.as_str(), traced.get(id.index())?)))
         .collect();
-    let typed = DataFusionEngine::shared()
-        .query(&query.sql, &schemas.collect::<Vec<_>>(), &query.bindings)
-        .ok();
+    let engine = DataFusionEngine::shared();
+    let typed = engine.query(&query.sql, &schemas, &query.bindings).ok();
 
-    let words = words(&query.sql);
-    let count = |wanted: &str| {
-        words
-            .iter()
-            .filter(|word| word.eq_ignore_ascii_case(wanted))
-            .count()
+    let datasets_of = |view: &str| {
+        let flows = views.get(view).into_iter().flat_map(|it| it.values());
+        let origins = flows.flat_map(|flow| &flow.origins);
+        origins.map(|(at, _)| *at).collect()
     };
-    let is_joined = views.len() > 1
-        || count("join") + count("with") > 0
-        || views.keys().any(|view| count(view) > 1);
-
-    let datasets = |flows: &ValueFlows| {
-        flows
-            .values()
-            .flat_map(|flow| &flow.origins)
-            .map(|(at, _)| *at)
-            .collect::<BTreeSet<_>>()
+    let rows = match engine.outline(&query.sql, &schemas, &query.bindings, false) {
+        Some(outline) => RowSources::of(&outline.root, &datasets_of),
+        None => RowSources::unknown(),
     };
-    let reads: Vec<usize> = views
-        .iter()
-        .flat_map(|(view, flows)| vec![datasets(flows); count(view).max(1)])
-        .flatten()
-        .collect();
-    let is_union = count("union") > 0 && count("join") == 0;
-    let is_self_joined = !is_union && reads.iter().collect::<BTreeSet<_>>().len() < reads.len();
 
     let flow = |name: &str| {
         let column = typed
@@ -224,8 +248,8 @@ fn trace_query(
             .flat_map(|typed| &typed.columns)
             .find(|column| column.name == name);
         let mut flow = ValueFlow {
-            is_joined,
-            is_self_joined,
+            is_joined: rows.is_joined,
+            is_self_joined: rows.is_self_joined,
             ..ValueFlow::default()
         };
         match column.filter(|column| !matches!(column.certainty, LineageCertainty::Opaque(_))) {
@@ -236,7 +260,6 @@ fn trace_query(
                             .get(read.view.as_str())
                             .and_then(|flows| flows.get(&read.column)),
                         *how,
-                        &query.sql,
                     );
                 }
             }
@@ -248,13 +271,4 @@ fn trace_query(
     };
 
     node.schema.names().map(flow).collect()
-}
-
-/// Splits SQL into lowercase words. `orders.id` is one word, so a view is only counted where it is
-/// scanned.
-fn words(sql: &str) -> Vec<String> {
-    sql.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.')
-        .filter(|word| !word.is_empty())
-        .map(str::to_lowercase)
-        .collect()
 }
