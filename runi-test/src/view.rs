@@ -9,6 +9,7 @@ use arrow::error::ArrowError;
 use arrow::ipc::reader::FileReader;
 use arrow::ipc::writer::FileWriter;
 use runi_engine::EngineError;
+use runi_engine::labels::stored_columns;
 use runi_engine::run::{RunOptions, run};
 use runi_io::StorageError;
 use runi_lang::workspace::Workspace;
@@ -145,6 +146,13 @@ pub fn reader_of(
 ) -> Result<Pipeline, EngineError> {
     let mut contract = output_contract(sink);
     let sensitive = sensitive_outputs(workspace, pipeline, sink, options)?;
+
+    // The stored rows may predate a column of the sink.
+    let stored = stored_columns(&sink.dataset_location(), options)?;
+    if !stored.is_empty() {
+        let is_stored = |field: &Field| stored.iter().any(|column| column.name == field.name);
+        contract.fields.retain(is_stored);
+    }
 
     // Labels stop source errors from quoting the header, which may be a data row.
     for field in contract

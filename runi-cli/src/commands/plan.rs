@@ -17,6 +17,7 @@ use runi_lang::workspace::manifest::{
     self, DEFAULT_ENVIRONMENT, Environment, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey,
 };
 use runi_model::diagnostics::cluster::FOREIGN_DIRECTORY;
+use runi_model::diagnostics::nearest;
 use runi_model::ir::RowRoute;
 use runi_model::location_pattern::LocationPattern;
 use runi_model::name::slug;
@@ -99,11 +100,34 @@ pub(super) fn make(
     shell: &Shell,
 ) -> Result<Plan, CommandError> {
     let artifact = artifact::open_or_build(source.artifact.as_ref(), global, shell)?;
+    check_environment(&artifact, &global.environment())?;
     let plan = request_plan(cluster, &artifact, source, global, shell)?;
 
     check_directories(&plan, global, shell)?;
     warn_about_shared_outputs(&artifact, &plan, global, shell)?;
     Ok(plan)
+}
+
+/// The cluster verifies an artifact before it reads it, so it would reject a misspelled environment
+/// for lacking a trust policy.
+fn check_environment(artifact: &Artifact, environment: &str) -> Result<(), CommandError> {
+    if !matches!(artifact.plan(environment), Ok(None)) {
+        return Ok(());
+    }
+
+    let settings = settings(artifact)?;
+    let declared = settings.environments.keys().map(String::as_str);
+    let error = CommandError::usage(format!("the artifact has no environment `{environment}`"));
+    Err(error.suggest(
+        nearest(environment, declared),
+        "declare it in `Runi.toml`, and build the artifact again",
+    ))
+}
+
+fn settings(artifact: &Artifact) -> Result<manifest::WorkspaceManifest, CommandError> {
+    let files = artifact.files()?;
+    let text = files.get(manifest::FILE).map_or(&[][..], Vec::as_slice);
+    Ok(manifest::read(manifest::FILE, &String::from_utf8_lossy(text)).manifest)
 }
 
 /// Names the directories against which the cluster resolves relative paths. `runi up` uses its own
@@ -173,9 +197,7 @@ fn warn_about_shared_outputs(
         return Ok(());
     }
 
-    let files = artifact.files()?;
-    let text = files.get(manifest::FILE).map_or(&[][..], Vec::as_slice);
-    let settings = manifest::read(manifest::FILE, &String::from_utf8_lossy(text)).manifest;
+    let settings = settings(artifact)?;
     let environments = &settings.environments;
     let (Some(deployed), Some(local)) = (
         environments.get(environment),

@@ -122,9 +122,17 @@ impl NodeArgs {
 
             let path = std::path::absolute(global.directory().join(path))
                 .map_err(CommandError::io("use", path))?;
-            Ok(DataDirectory::new(scope, normalized(&path)))
+            let path = normalized(&path);
+            if !path.is_dir() {
+                let message = format!("`--data`: `{}` is not a directory", path.display());
+                return Err(CommandError::usage(message));
+            }
+            Ok(DataDirectory::new(scope, path))
         };
-        listed.chain(root).map(resolve).collect()
+
+        let data: Vec<_> = listed.chain(root).map(resolve).collect::<Result<_, _>>()?;
+        check_separate(&data)?;
+        Ok(data)
     }
 
     /// Binds `--executor-listen`, and returns the address for other agents.
@@ -157,12 +165,6 @@ impl NodeArgs {
         shell: &Shell,
     ) -> Result<Arc<Agent>, CommandError> {
         for DataDirectory { scope, path, .. } in &data {
-            if !path.is_dir() {
-                return Err(CommandError::usage(format!(
-                    "`--data`: `{}` is not a directory",
-                    path.display()
-                )));
-            }
             shell.status(
                 StatusTone::Note,
                 "Using",
@@ -170,7 +172,6 @@ impl NodeArgs {
             );
         }
 
-        check_separate(&data)?;
         if data.is_empty() {
             shell.warn("this node has no data directory; add one with `--data-root DIR`");
         }
@@ -339,6 +340,7 @@ pub(crate) fn run_agent(
         lock_state_directory(&directory).map_err(CommandError::io("use", &directory))?;
 
     let protection = node.local.key.protection(global)?;
+    let data = node.data_directories(global)?;
 
     runtime()?.block_on(async {
         let (name, token) = (node.local.name(), node.join.as_ref());
@@ -350,7 +352,6 @@ pub(crate) fn run_agent(
             is_server: false,
         };
         let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
-        let data = node.data_directories(global)?;
         let agent = node.start(connector, &servers, data, &exports, shell)?;
 
         shell.status(

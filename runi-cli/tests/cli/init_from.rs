@@ -103,3 +103,24 @@ fn every_new_workspace_has_the_version_that_publishing_needs() {
         assert!(manifest.contains("\nversion = \"0.1.0\"\n"), "{manifest}");
     }
 }
+
+#[test]
+fn a_file_outside_the_workspace_may_be_named_through_a_parent_directory() {
+    let space = Space::empty();
+    space.write("data/orders.csv", "id\n1\n2\n");
+    space.write("projects/README.md", "");
+
+    space
+        .runi(&[
+            "-C",
+            "projects",
+            "init",
+            "shop",
+            "--from",
+            "../data/orders.csv",
+        ])
+        .exits(0)
+        .stderr_has(&["only `dev` reads it"]);
+
+    space.runi(&["-C", "projects/shop", "run"]).exits(0);
+}

@@ -177,3 +177,21 @@ fn invalid_rows_are_not_left_in_the_workspace() {
 
     assert!(!space.exists(".runi/quarantine"));
 }
+
+#[test]
+fn an_output_is_shown_without_a_column_that_was_added_since_its_run() {
+    let space = space();
+    let feature = space.text("features/shop.dsl");
+    let feature = feature.replace(
+        "@sink(type=csv, path=\"out/a",
+        "@sink(name=sums, type=csv, path=\"out/a",
+    );
+    space.write("features/shop.dsl", &feature);
+    space.runi(&["run", "a"]).exits(0);
+
+    let widened = feature.replace("as total", "as total, count(*) as n");
+    space.write("features/shop.dsl", widened);
+
+    let shown = space.runi(&["show", "sums", "--output", "--format", "json"]);
+    assert_eq!(shown.exits(0).json(), json!([{ "total": 16 }]));
+}

@@ -427,9 +427,10 @@ impl StateConflict {
                 format!("mask them with `runi table mask {scenario}`, or {refresh}")
             }
             Self::MaskKeyChanged { .. } => format!(
-                "if that key is a cluster's, run the scenario there with `runi runs trigger \
-                 {scenario}`; otherwise, name the earlier key in `[env.NAME.secrets]`, because a \
-                 generated key exists only in one `.runi`; to replace the key, {refresh}"
+                "each cluster and each `.runi` generates its own key, so if local runs and a cluster \
+                 both write here, deploy to an environment with its own `outputs`, and start its runs \
+                 with `runi runs trigger {scenario}`; otherwise, name the earlier key in \
+                 `[env.NAME.secrets]`; to replace the key, {refresh}"
             ),
             Self::StateLost if spec.can_reload() => {
                 format!("keep the rows and rebuild the state with {adopt}, or {refresh}")

@@ -13,6 +13,7 @@ use runi_lang::syntax::write;
 use runi_lang::workspace::manifest::initial_text;
 use runi_model::contract::FieldRules;
 use runi_model::ir::{DataLocation, scheme};
+use runi_model::path::normalized;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -84,6 +85,11 @@ pub(super) fn infer(
         ));
         if Path::new(&dataset.path).is_absolute() {
             // Only an environment may refer to files outside of the workspace.
+            shell.note(&format!(
+                "`{}` is outside the workspace, so only `dev` reads it, through `[env.dev.sources]` \
+                 in `Runi.toml`; for other environments, copy it into the workspace",
+                dataset.path
+            ));
             let _ = write!(
                 manifest,
                 "\n[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n",
@@ -131,9 +137,10 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
 impl SampledDataset {
     fn new(file: &Path, target: &Path) -> Result<Self, CommandError> {
         let absolute = std::path::absolute(file).map_err(CommandError::io("use", file))?;
+        let absolute = normalized(&absolute);
         let inside = std::path::absolute(target)
             .ok()
-            .and_then(|target| Some(absolute.strip_prefix(target).ok()?.to_owned()));
+            .and_then(|target| Some(absolute.strip_prefix(normalized(&target)).ok()?.to_owned()));
         let path = inside
             .unwrap_or_else(|| absolute.clone())
             .to_string_lossy()

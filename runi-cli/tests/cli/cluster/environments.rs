@@ -330,3 +330,13 @@ fn a_bad_path_is_reported_before_the_cluster_changes() {
 
     cluster.rejects(root, &["cluster", "restore", "missing"], "cannot read");
 }
+
+#[test]
+fn a_misspelled_environment_of_an_artifact_is_named_before_its_signature_is_checked() {
+    let team = ledger();
+    let cluster = Cluster::start(team.root());
+    team.space.runi(&["build"]).exits(0);
+
+    let plan = ["plan", "--artifact", ".runi/artifact", "--env", "deev"];
+    cluster.rejects(team.root(), &plan, "did you mean `dev`?");
+}

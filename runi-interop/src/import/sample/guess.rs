@@ -219,7 +219,7 @@ fn guess_field(
             match shows_values {
                 true => field.ty = DataType::Enum(words),
                 false if options.sensitive.contains(&column.name) => {}
-                false => remarks.push("`--values` makes it an enum".to_owned()),
+                false => remarks.push("`runi contract gen --values` makes it an enum".to_owned()),
             }
         }
     }
