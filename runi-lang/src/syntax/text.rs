@@ -23,18 +23,26 @@ pub fn unquote(text: &str) -> String {
     out
 }
 
-/// Whether the text begins with a `#` that is not one of PostgreSQL's JSON operators: `#>`, `#>>`, or
-/// `#-` before a path. As a comment, an operator would silently drop the rest of its expression.
+/// Whether a line begins with a `#` that is not one of PostgreSQL's JSON operators before a path, as
+/// in `#>> '{items,0}'`. As a comment, an operator would silently drop the rest of its expression.
 #[must_use]
-pub fn begins_comment(text: &str) -> bool {
+pub(crate) fn is_comment_line(text: &str) -> bool {
     let is_path = |operand: &str| {
         let operand = operand.trim_start_matches(' ');
         let start = operand.get(.."array[".len()).unwrap_or_default();
         operand.starts_with('\'') || start.eq_ignore_ascii_case("array[")
     };
-    let is_operator = text.starts_with("#>") || text.strip_prefix("#-").is_some_and(is_path);
+    let mut operands = ["#>>", "#>", "#-"]
+        .into_iter()
+        .filter_map(|it| text.strip_prefix(it));
 
-    text.starts_with('#') && !is_operator
+    text.starts_with('#') && !operands.any(is_path)
+}
+
+/// Whether a comment begins here within code, where the path of `#>` can be any expression.
+#[must_use]
+pub fn begins_comment(text: &str) -> bool {
+    is_comment_line(text) && !text.starts_with("#>")
 }
 
 /// Removes the comment and the whitespace at the end of a line.

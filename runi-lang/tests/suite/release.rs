@@ -325,6 +325,10 @@ fn min_group_needs_groups_and_a_member_column() {
         (grouped, "people.id"),
         ("select count(*) as n from people", "id"),
         (
+            "select distinct on (n) country from (select country, count(*) as n from people group by country) c order by n, country",
+            "id",
+        ),
+        (
             "with a as (select country, id from people) select country, count(*) as n from a group by country having count(*) > 1 order by n limit 3",
             "id",
         ),

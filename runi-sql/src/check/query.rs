@@ -19,7 +19,7 @@ use crate::parser::nesting::reject_deep_query;
 use crate::parser::outer_columns::with_outer_columns;
 use crate::parser::repeated_names::{remove_repeated_groups, with_distinct_names};
 use crate::parser::resolve::Relation;
-use crate::parser::sort_keys::with_selected_sort_keys;
+use crate::parser::sort_keys::{with_selected_sort_keys, with_unnested_sort_keys};
 use crate::parser::text::SqlText;
 use crate::planner::{PlannerView, SqlContext, optimize, visit_expressions};
 use crate::rewrite::coercion::coerce_plan;
@@ -368,6 +368,7 @@ fn plan_ast(
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
     };
 
+    let query = with_unnested_sort_keys(&query).unwrap_or(query);
     plan(query.clone()).or_else(|error| {
         let outer = with_outer_columns(&query);
         let sorted =

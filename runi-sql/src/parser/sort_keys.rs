@@ -3,8 +3,10 @@
 //! - For `select a as id from t order by t.id`, it also selects `t.id`, and then rejects a schema
 //!   with both `id` and `t.id`.
 //! - It does not select the columns that a subquery in `order by` reads.
+//! - It does not pass a column that is not selected through `unnest`.
 
 use super::corrections::written_name;
+use crate::functions::registry::UNNEST;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, Expr, GroupByExpr, Ident, OrderByKind, Query, Select, SelectFlavor,
@@ -16,13 +18,32 @@ use std::ops::ControlFlow;
 /// Rewrites each such query to `select * except (key) from (select …, t.id as key …) order by key`.
 /// `None` if there is none.
 pub(crate) fn with_selected_sort_keys(query: &Query) -> Option<Query> {
+    select_keys_where(query, needs_column)
+}
+
+/// Like [`with_selected_sort_keys`], for the queries with `unnest`. DataFusion plans them without an
+/// error, but cannot run the plan.
+pub(crate) fn with_unnested_sort_keys(query: &Query) -> Option<Query> {
+    select_keys_where(query, |key, select| {
+        !is_output(key, select) && has_unnest(select)
+    })
+}
+
+/// Whether a sort key of a `select` makes the rewrite necessary.
+type KeyFilter = fn(&Expr, &Select) -> bool;
+
+fn select_keys_where(query: &Query, filter: KeyFilter) -> Option<Query> {
     let mut query = query.clone();
-    let mut selector = SortKeySelector { changed: false };
+    let mut selector = SortKeySelector {
+        filter,
+        changed: false,
+    };
     let _ = VisitMut::visit(&mut query, &mut selector);
     selector.changed.then_some(query)
 }
 
 struct SortKeySelector {
+    filter: KeyFilter,
     changed: bool,
 }
 
@@ -30,7 +51,7 @@ impl VisitorMut for SortKeySelector {
     type Break = ();
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
-        if let Some(rewritten) = select_sort_keys(query) {
+        if let Some(rewritten) = select_sort_keys(query, self.filter) {
             *query = rewritten;
             self.changed = true;
         }
@@ -38,7 +59,7 @@ impl VisitorMut for SortKeySelector {
     }
 }
 
-fn select_sort_keys(query: &Query) -> Option<Query> {
+fn select_sort_keys(query: &Query, filter: KeyFilter) -> Option<Query> {
     let SetExpr::Select(select) = query.body.as_ref() else {
         return None;
     };
@@ -51,7 +72,7 @@ fn select_sort_keys(query: &Query) -> Option<Query> {
     let OrderByKind::Expressions(order) = &mut order_by.kind else {
         return None;
     };
-    if !order.iter().any(|by| needs_column(&by.expr, select)) {
+    if !order.iter().any(|by| filter(&by.expr, select)) {
         return None;
     }
 
@@ -93,6 +114,16 @@ fn needs_column(key: &Expr, select: &Select) -> bool {
         | Expr::InSubquery { .. }
         | Expr::AnyOp { .. }
         | Expr::AllOp { .. } => true,
+        _ => false,
+    })
+}
+
+fn has_unnest(select: &Select) -> bool {
+    let is_unnest = |part: &Expr| matches!(part, Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case(UNNEST));
+    select.projection.iter().any(|item| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+            has_part(expr, is_unnest)
+        }
         _ => false,
     })
 }

@@ -31,6 +31,18 @@ pub(crate) fn lift_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
+/// Checks that the subqueries of a sort key only read columns that the `input` of the sort has.
+///
+/// # Errors
+/// [`NOT_SELECTED`], after which the query is planned again with these columns.
+pub(super) fn check_outer_columns(key: &Expr, input: &LogicalPlan) -> Result<()> {
+    let outer = subquery_outer_columns(key)?;
+    if !outer.iter().all(|column| input.schema().has_column(column)) {
+        return plan_err!("{NOT_SELECTED}");
+    }
+    Ok(())
+}
+
 fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut subqueries: Vec<Expr> = Vec::new();
     let names = NamePreserver::new(&plan);
@@ -70,10 +82,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     };
     if matches!(plan.data, LogicalPlan::Sort(_)) {
         for subquery in &subqueries {
-            let outer = subquery_outer_columns(subquery)?;
-            if !outer.iter().all(|column| input.schema().has_column(column)) {
-                return plan_err!("{NOT_SELECTED}");
-            }
+            check_outer_columns(subquery, &input)?;
         }
     }
 

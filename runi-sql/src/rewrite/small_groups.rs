@@ -7,7 +7,7 @@ use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
 use arrow::array::{ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType as ArrowType, Int64Type};
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DataFusionError, Result, plan_err};
 use datafusion::logical_expr::expr::{AggregateFunction, ScalarFunction};
 use datafusion::logical_expr::{
@@ -48,12 +48,11 @@ pub fn suppress_small_groups(
         | LogicalPlan::Distinct(_)
         | LogicalPlan::Window(_)
         | LogicalPlan::SubqueryAlias(_) => {
-            let inputs = plan
-                .inputs()
-                .into_iter()
-                .map(|input| suppress_small_groups(input.clone(), floor, suppressed_groups))
-                .collect::<Result<_>>()?;
-            plan.with_new_exprs(plan.expressions(), inputs)
+            let suppress = |input| {
+                suppress_small_groups(input, floor, suppressed_groups).map(Transformed::yes)
+            };
+            // `with_new_exprs` panics for a `distinct on` with an order.
+            plan.map_children(suppress)?.data.recompute_schema()
         }
         LogicalPlan::Union(_) => {
             plan_err!("a `union` has several `select`s; put each into a step of its own")
@@ -62,7 +61,7 @@ pub fn suppress_small_groups(
     }
 }
 
-fn has_subquery(plan: &LogicalPlan) -> Result<bool> {
+pub(super) fn has_subquery(plan: &LogicalPlan) -> Result<bool> {
     let mut found = false;
     plan.apply_subqueries(|_| {
         found = true;

@@ -5,11 +5,13 @@
 //! partitioned plan has no implicit row order, so the sort keys are carried up to each operator that
 //! needs them, and become its own `order by`.
 
+use super::lifted::check_outer_columns;
+use super::small_groups::has_subquery;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, Filter, Limit, LogicalPlan, LogicalPlanBuilder,
-    Projection, Sort, SortExpr, SubqueryAlias, Window, WindowFrameUnits, WindowFunctionDefinition,
+    Aggregate, Distinct, DistinctOn, Expr, Filter, Limit, LogicalPlan, Projection, Sort, SortExpr,
+    SubqueryAlias, Window, WindowFrame, WindowFrameUnits, WindowFunctionDefinition,
 };
 use std::sync::Arc;
 
@@ -40,7 +42,12 @@ pub(crate) fn inherit_order(plan: LogicalPlan) -> Result<LogicalPlan> {
         Ok(ordered.map_or(Transformed::no(node), Transformed::yes))
     })?;
 
-    Ok(remove_unused_sorts(inherited.data, true)?.data)
+    let plan = inherited.data;
+    let plan = match KeyedRows::of_indirect(&plan, &mut keys)? {
+        Some(rows) => with_columns_of(&plan, rows.sorted())?,
+        None => plan,
+    };
+    Ok(remove_unused_sorts(plan, true)?.data)
 }
 
 /// Generates column names that no query contains.
@@ -77,9 +84,11 @@ impl KeyedRows {
     fn of(plan: &LogicalPlan, names: &mut KeyNames) -> Result<Option<Self>> {
         let input = match plan {
             LogicalPlan::Sort(sort) => return Self::of_sort(sort, names).map(Some),
+            LogicalPlan::Distinct(Distinct::On(on)) => return Self::of_distinct_on(on, names),
             LogicalPlan::Projection(Projection { input, .. })
             | LogicalPlan::SubqueryAlias(SubqueryAlias { input, .. })
             | LogicalPlan::Filter(Filter { input, .. })
+            | LogicalPlan::Window(Window { input, .. })
             | LogicalPlan::Limit(Limit { input, .. }) => input,
             _ => return Ok(None),
         };
@@ -89,9 +98,12 @@ impl KeyedRows {
 
         let keyed = match plan {
             LogicalPlan::Projection(projection) => {
-                let keys = rows.keys.iter().map(|key| key.expr.clone());
-                let columns = projection.expr.iter().cloned().chain(keys).collect();
-                LogicalPlan::Projection(Projection::try_new(columns, Arc::clone(&rows.plan))?)
+                rows.project(projection.expr.iter().cloned(), Arc::clone(&rows.plan))?
+            }
+            LogicalPlan::Window(window) => {
+                let computed = Window::try_new(window.window_expr.clone(), Arc::clone(&rows.plan))?;
+                let columns = window.schema.columns().into_iter().map(Expr::Column);
+                rows.project(columns, Arc::new(LogicalPlan::Window(computed)))?
             }
             LogicalPlan::Limit(limit) => rows.limited(limit),
             other => other.with_new_exprs(other.expressions(), vec![(*rows.plan).clone()])?,
@@ -99,7 +111,47 @@ impl KeyedRows {
         Ok(Some(Self::new(keyed, &rows.keys)))
     }
 
+    /// Like [`Self::of`], but `None` if DataFusion keeps the order by itself, because there are only
+    /// plain projections above the sort.
+    fn of_indirect(plan: &LogicalPlan, names: &mut KeyNames) -> Result<Option<Self>> {
+        let mut below = plan;
+        loop {
+            below = match below {
+                LogicalPlan::SubqueryAlias(alias) => &alias.input,
+                LogicalPlan::Projection(projection) if !has_subquery(below)? => &projection.input,
+                LogicalPlan::Sort(_) | LogicalPlan::Limit(_) | LogicalPlan::Distinct(_) => {
+                    return Ok(None);
+                }
+                _ => return Self::of(plan, names),
+            };
+        }
+    }
+
+    fn of_distinct_on(on: &DistinctOn, names: &mut KeyNames) -> Result<Option<Self>> {
+        // The other sort keys only choose a row within each group.
+        let Some(keys) = on
+            .sort_expr
+            .as_ref()
+            .and_then(|it| it.get(..on.on_expr.len()))
+        else {
+            return Ok(None);
+        };
+
+        let added = keys.iter().map(|key| key.expr.clone().alias(names.next()));
+        let columns = on.select_expr.iter().cloned().chain(added).collect();
+        let (groups, order) = (on.on_expr.clone(), on.sort_expr.clone());
+        let on = DistinctOn::try_new(groups, columns, order, Arc::clone(&on.input))?;
+        Ok(Some(Self::new(
+            LogicalPlan::Distinct(Distinct::On(on)),
+            keys,
+        )))
+    }
+
     fn of_sort(sort: &Sort, names: &mut KeyNames) -> Result<Self> {
+        for key in &sort.expr {
+            check_outer_columns(&key.expr, &sort.input)?;
+        }
+
         let columns = sort.input.schema().columns().into_iter().map(Expr::Column);
         let keys = sort
             .expr
@@ -110,37 +162,42 @@ impl KeyedRows {
         Ok(Self::new(LogicalPlan::Projection(keyed), &sort.expr))
     }
 
-    fn limited(&self, limit: &Limit) -> LogicalPlan {
-        let sort = Sort {
+    /// Selects `columns` and then the keys from `input`.
+    fn project(
+        &self,
+        columns: impl Iterator<Item = Expr>,
+        input: Arc<LogicalPlan>,
+    ) -> Result<LogicalPlan> {
+        let keys = self.keys.iter().map(|key| key.expr.clone());
+        Projection::try_new(columns.chain(keys).collect(), input).map(LogicalPlan::Projection)
+    }
+
+    fn sorted(&self) -> LogicalPlan {
+        LogicalPlan::Sort(Sort {
             expr: self.keys.clone(),
             input: Arc::clone(&self.plan),
             fetch: None,
-        };
+        })
+    }
+
+    fn limited(&self, limit: &Limit) -> LogicalPlan {
         LogicalPlan::Limit(Limit {
-            input: Arc::new(LogicalPlan::Sort(sort)),
+            input: Arc::new(self.sorted()),
             ..limit.clone()
         })
     }
 }
 
-/// DataFusion moves a limit through projections and into a sort by itself, but not through a filter.
-fn order_limit(limit: &Limit, names: &mut KeyNames) -> Result<Option<LogicalPlan>> {
-    let mut below = limit.input.as_ref();
-    while let LogicalPlan::Projection(Projection { input, .. })
-    | LogicalPlan::SubqueryAlias(SubqueryAlias { input, .. }) = below
-    {
-        below = input;
-    }
-    if !matches!(below, LogicalPlan::Filter(_)) {
-        return Ok(None);
-    }
+/// Removes the sort keys from `keyed`, which otherwise has the columns of `original`.
+fn with_columns_of(original: &LogicalPlan, keyed: LogicalPlan) -> Result<LogicalPlan> {
+    let columns = original.schema().columns().into_iter().map(Expr::Column);
+    Projection::try_new(columns.collect(), Arc::new(keyed)).map(LogicalPlan::Projection)
+}
 
-    let Some(rows) = KeyedRows::of(&limit.input, names)? else {
-        return Ok(None);
-    };
-    let columns = limit.input.schema().columns();
-    let limited = LogicalPlanBuilder::from(rows.limited(limit));
-    limited.project(columns)?.build().map(Some)
+fn order_limit(limit: &Limit, names: &mut KeyNames) -> Result<Option<LogicalPlan>> {
+    let rows = KeyedRows::of_indirect(&limit.input, names)?;
+    rows.map(|rows| with_columns_of(&limit.input, rows.limited(limit)))
+        .transpose()
 }
 
 fn order_aggregates(aggregate: &Aggregate, names: &mut KeyNames) -> Result<Option<LogicalPlan>> {
@@ -187,6 +244,9 @@ fn order_window(window: &Window, names: &mut KeyNames) -> Result<Option<LogicalP
         let name = expr.schema_name().to_string();
         if let Expr::WindowFunction(call) = expr {
             call.params.order_by.clone_from(&rows.keys);
+            if is_whole_partition(&call.params.window_frame) {
+                call.params.window_frame = WindowFrame::new(None);
+            }
         }
         renamed.push((name, expr.schema_name().to_string()));
     }
@@ -196,6 +256,12 @@ fn order_window(window: &Window, names: &mut KeyNames) -> Result<Option<LogicalP
         plan = LogicalPlan::Window(Window::try_new(others, Arc::new(plan))?);
     }
 
+    // The operators above inherit the order in turn.
+    let plan = LogicalPlan::Sort(Sort {
+        expr: rows.keys,
+        input: Arc::new(plan),
+        fetch: None,
+    });
     let columns = window.schema.columns().into_iter().map(|column| {
         match renamed.iter().find(|(old, _)| *old == column.name) {
             Some((old, new)) => Expr::Column(Column::from_name(new)).alias(old),
@@ -211,17 +277,21 @@ fn depends_on_input_order(expr: &Expr) -> bool {
         return false;
     };
     let frame = &call.params.window_frame;
-    if !call.params.order_by.is_empty() || frame.units != WindowFrameUnits::Rows {
+    let counts_rows = frame.units == WindowFrameUnits::Rows || is_whole_partition(frame);
+    if !call.params.order_by.is_empty() || !counts_rows {
         return false;
     }
 
     match &call.fun {
         WindowFunctionDefinition::WindowUDF(function) => !RANKS.contains(&function.name()),
         WindowFunctionDefinition::AggregateUDF(function) => {
-            let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
-            !is_whole || ORDERED_AGGREGATES.contains(&function.name())
+            !is_whole_partition(frame) || ORDERED_AGGREGATES.contains(&function.name())
         }
     }
+}
+
+fn is_whole_partition(frame: &WindowFrame) -> bool {
+    frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded()
 }
 
 /// The inherited order breaks the ties of the query's own `order by`.
@@ -248,10 +318,9 @@ fn remove_unused_sorts(plan: LogicalPlan, is_visible: bool) -> Result<Transforme
             return Ok(Transformed::yes(input.data));
         }
         LogicalPlan::Limit(_) => true,
-        LogicalPlan::Projection(_)
-        | LogicalPlan::SubqueryAlias(_)
-        | LogicalPlan::Filter(_)
-        | LogicalPlan::Union(_) => is_visible,
+        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Union(_) => {
+            is_visible
+        }
         _ => false,
     };
 

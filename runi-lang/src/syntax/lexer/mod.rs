@@ -17,7 +17,7 @@ pub(super) use words::begins_field;
 use super::FileKind;
 use super::kind::SyntaxKind;
 use super::problem::SyntaxProblem;
-use super::text::{begins_comment, without_comment};
+use super::text::{is_comment_line, without_comment};
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
@@ -174,7 +174,7 @@ impl<'a> Lexer<'a> {
             return;
         }
 
-        if begins_comment(self.rest()) {
+        if is_comment_line(self.rest()) {
             self.rest_of_line(SyntaxKind::Comment, false);
             self.newline();
             return;

@@ -7,8 +7,8 @@ use super::{Resolver, single_ident};
 use crate::parser::calls::call_with;
 use crate::parser::template::{Rewritten, string};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, Query, Spanned, VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, Query, Spanned, VisitMut, VisitorMut,
 };
 use runi_model::sql::SqlError;
 use std::ops::ControlFlow;
@@ -92,16 +92,22 @@ impl Resolver<'_, '_> {
 
     /// Replaces each argument `table.*` with the table's row. The planner would treat it like `*`.
     fn row_arguments(&self, call: &mut Function) -> Rewritten<()> {
+        let is_count = call.name.to_string().eq_ignore_ascii_case("count");
         let FunctionArguments::List(list) = &mut call.args else {
             return Ok(());
         };
+        let counts_all = is_count && list.duplicate_treatment != Some(DuplicateTreatment::Distinct);
 
         for argument in &mut list.args {
             let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = argument else {
                 continue;
             };
             let span = name.span();
-            let table = single_ident(name).filter(|table| !self.is_padded(table));
+            let table = single_ident(name).filter(|table| self.is_always_present(table));
+            if counts_all && table.is_some() {
+                *argument = FunctionArg::Unnamed(FunctionArgExpr::Wildcard);
+                continue;
+            }
 
             let Some(row) = table.and_then(|table| self.whole_row(table)) else {
                 let message = format!("`{name}.*` is not supported as an argument here");
@@ -114,11 +120,13 @@ impl Resolver<'_, '_> {
         Ok(())
     }
 
-    /// Whether a table can be missing from a row. Its columns cannot tell that from a row of nulls.
-    fn is_padded(&self, name: &Ident) -> bool {
-        let mut scopes = self.scopes.iter().rev();
-        let found = scopes.find_map(|it| Some((it, it.relation(&mut name.clone())?)));
-        found.is_some_and(|(scope, relation)| scope.padded.contains(&relation.name))
+    /// Whether every row of this `select` has a row of the table. After an outer join, its columns
+    /// cannot tell a missing row from one of nulls.
+    fn is_always_present(&self, name: &Ident) -> bool {
+        self.scopes.last().is_some_and(|scope| {
+            let relation = scope.relation(&mut name.clone());
+            relation.is_some_and(|it| !scope.padded.contains(&it.name))
+        })
     }
 
     /// Resolves `table.column` or `column.field`. Returns whether `first` is a table.

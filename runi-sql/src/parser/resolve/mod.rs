@@ -315,6 +315,13 @@ impl Resolver<'_, '_> {
             self.qualify_hidden_inputs(key, &select.projection, &select.from, &columns)?;
         }
 
+        // The planner takes these positions for constants, too.
+        if let Some(Distinct::On(on)) = &mut select.distinct {
+            for key in on {
+                self.expand_position(key, &select.projection)?;
+            }
+        }
+
         if let Some(scope) = self.scopes.pop() {
             tables::qualify_repeated_using(&mut select.from, &scope);
         }
@@ -367,30 +374,31 @@ impl Resolver<'_, '_> {
             return Ok(());
         };
 
+        let mut keys = sets.iter_mut().flatten();
+        keys.try_for_each(|key| self.expand_position(key, items))
+    }
+
+    /// Replaces a position in the select list with its expression.
+    fn expand_position(&mut self, key: &mut Expr, items: &[SelectItem]) -> Rewritten<()> {
+        let Expr::Value(literal) = &*key else {
+            return Ok(());
+        };
+        let Ok(position) = literal.to_string().parse::<usize>() else {
+            return Ok(());
+        };
+
         // The positions after a `*` are unknown.
-        let values = items.iter().map_while(|item| match item {
+        let mut values = items.iter().map_while(|item| match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
             _ => None,
         });
-        for key in sets.iter_mut().flatten() {
-            if let Expr::Value(literal) = &*key
-                && let Ok(position) = literal.to_string().parse::<usize>()
-            {
-                let value = position
-                    .checked_sub(1)
-                    .and_then(|it| values.clone().nth(it));
-                let Some(value) = value else {
-                    let message =
-                        format!("the select list has no expression at position {position}");
-                    return self.expander.reject(
-                        literal.span,
-                        message,
-                        "group by the column's name",
-                    );
-                };
-                *key = self.expander.duplicate(value)?;
-            }
-        }
+        let Some(value) = position.checked_sub(1).and_then(|it| values.nth(it)) else {
+            let message = format!("the select list has no expression at position {position}");
+            return self
+                .expander
+                .reject(literal.span, message, "use the column's name");
+        };
+        *key = self.expander.duplicate(value)?;
         Ok(())
     }
 

@@ -4,12 +4,13 @@ use super::expressions::Aliases;
 use super::scope::{Relation, Scope, quoted, respell};
 use super::{Resolver, single_ident};
 use crate::functions::registry::UNNEST;
+use crate::parser::calls::call_with;
 use crate::parser::common_columns::using_names;
 use crate::parser::template::Rewritten;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
     ObjectNamePart, Query, SetExpr, Spanned, TableAlias, TableAliasColumnDef, TableFactor,
-    TableWithJoins, visit_relations,
+    TableWithJoins, visit_expressions, visit_expressions_mut, visit_relations,
 };
 use std::ops::ControlFlow;
 
@@ -114,6 +115,7 @@ impl Resolver<'_, '_> {
                 ..
             } => {
                 self.expressions(array_exprs, Aliases::None)?;
+                array_exprs.iter_mut().for_each(call_for_list_literal);
                 self.unnest(array_exprs, alias, with_ordinality)?;
                 Relation::unnamed(vec![String::new(); array_exprs.len()]).aliased(alias.as_ref())
             }
@@ -345,6 +347,24 @@ pub(in crate::parser) fn constraint_of(operator: &mut JoinOperator) -> Option<&m
         | RightAnti(it) => Some(it),
         _ => None,
     }
+}
+
+/// In a list literal, the planner cannot read the columns of the preceding tables. In a call, it can.
+fn call_for_list_literal(list: &mut Expr) {
+    let reads_column = |part: &Expr| match part {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+
+    let _ = visit_expressions_mut(list, |part| {
+        if let Expr::Array(array) = part
+            && visit_expressions(&array.elem, reads_column).is_break()
+        {
+            let span = array.span();
+            *part = call_with("make_array", span, std::mem::take(&mut array.elem));
+        }
+        ControlFlow::<()>::Continue(())
+    });
 }
 
 /// The form that DataFusion knows, if the join only filters its left side.
