@@ -158,11 +158,14 @@ fn describe_quarantine(
     let inputs = external.all();
     let mut unmatchable = BTreeSet::new();
 
-    for (scenario, columns) in &observations.quarantined_schemes {
-        let layouts = target.layouts.iter();
-        let layouts: Vec<&SearchLayout> = layouts
-            .filter_map(|((name, _), layout)| (name == scenario).then_some(layout))
-            .collect();
+    for (stage, columns) in &observations.quarantined_schemes {
+        let layouts: Vec<&SearchLayout> = match target.layouts.get(stage) {
+            Some(layout) => vec![layout],
+            // The stage may have been renamed.
+            None => (target.layouts.iter())
+                .filter_map(|((scenario, _), layout)| (*scenario == stage.0).then_some(layout))
+                .collect(),
+        };
 
         // A scenario that is unrelated to the subject can share the quarantine.
         if !layouts.is_empty() {

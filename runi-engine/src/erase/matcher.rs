@@ -59,8 +59,8 @@ pub(super) struct MatchObservations {
     /// Descriptions of columns and stages that contain the subject, but were removed from their
     /// scenarios.
     pub(super) untraceable: BTreeSet<String>,
-    /// The hash schemes of the quarantined records that were not matched, by scenario.
-    pub(super) quarantined_schemes: BTreeMap<String, ColumnSchemes>,
+    /// The hash schemes of the quarantined records that were not matched, by scenario and stage.
+    pub(super) quarantined_schemes: BTreeMap<(String, String), ColumnSchemes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -167,12 +167,17 @@ impl SubjectMatcher {
     }
 
     /// Records the `schemes` of a quarantined record, for those of its `cells` that have a value.
-    fn observe_schemes(&mut self, scenario: &str, cells: &JsonRecord, schemes: ColumnSchemes) {
+    fn observe_schemes(
+        &mut self,
+        stage: &(String, String),
+        cells: &JsonRecord,
+        schemes: ColumnSchemes,
+    ) {
         for (column, schemes) in schemes {
             let mut values = cells.iter().filter(|(name, _)| *name == column);
             if values.any(|(_, text)| text.as_ref().is_some_and(|text| text != HIDDEN)) {
                 let observed = &mut self.observations.quarantined_schemes;
-                let columns = observed.entry(scenario.to_owned()).or_default();
+                let columns = observed.entry(stage.clone()).or_default();
                 columns.entry(column).or_default().extend(schemes);
             }
         }
@@ -322,7 +327,7 @@ impl ErasureFilter for SubjectMatcher {
 
                         let verdict = self.classify_record(&name, &cells);
                         if verdict != RowOwnership::Own {
-                            self.observe_schemes(&name.0, &cells, parse_schemes(schemes?)?);
+                            self.observe_schemes(&name, &cells, parse_schemes(schemes?)?);
                         }
                         verdict
                     }

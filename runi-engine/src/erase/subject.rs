@@ -99,9 +99,29 @@ impl DataSubject<'_> {
 
 /// The variants of a string that trimming and case conversion can produce.
 fn spellings(text: &str) -> impl Iterator<Item = String> {
-    [text, text.trim()]
-        .into_iter()
-        .flat_map(|text| [text.to_owned(), text.to_lowercase(), text.to_uppercase()])
+    [text, text.trim()].into_iter().flat_map(|text| {
+        [
+            text.to_owned(),
+            text.to_lowercase(),
+            text.to_uppercase(),
+            initcap(text),
+        ]
+    })
+}
+
+/// Like SQL's `initcap`, for which each run of letters and digits is a word.
+fn initcap(text: &str) -> String {
+    let mut result = String::new();
+    let mut is_in_word = false;
+    for character in text.chars() {
+        if is_in_word {
+            result.extend(character.to_lowercase());
+        } else {
+            result.extend(character.to_uppercase());
+        }
+        is_in_word = character.is_alphanumeric();
+    }
+    result
 }
 
 /// Masks strings exactly as a sink would.

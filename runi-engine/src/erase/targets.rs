@@ -38,7 +38,8 @@ pub(super) struct SearchLayout {
     /// The columns with known lineage. A table can have others, left by earlier versions of its
     /// sink.
     pub(super) explained: BTreeSet<String>,
-    /// The columns whose values come from an upstream column. A redacted column is not among them.
+    /// The columns whose hashes the scenario accounts for, because it hashes them or takes their values
+    /// from an upstream column. A redacted column is not among them.
     pub(super) traced: BTreeSet<String>,
 }
 
@@ -315,9 +316,11 @@ fn layout<'n>(
         layout
             .explained
             .extend(column.form.is_some().then(|| name.clone()));
-        layout
-            .traced
-            .extend((!column.flow.origins.is_empty()).then(|| name.clone()));
+        let is_hashed = column.form.as_ref().is_some_and(|it| !it.keyed.is_empty());
+        if is_hashed || !column.flow.origins.is_empty() {
+            layout.traced.insert(name.clone());
+        }
+
         let (Some(role), Some(form)) = (role(&ids, &column), column.form) else {
             continue;
         };

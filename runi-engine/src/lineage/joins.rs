@@ -62,8 +62,9 @@ impl RowSources {
         self
     }
 
+    /// A side that reads no dataset, such as `unnest` or `values`, has no cells of another row.
     fn join(mut self, other: Self) -> Self {
-        self.is_joined = true;
+        self.is_joined |= !self.datasets.is_empty() && !other.datasets.is_empty();
         self.is_self_joined |= !self.datasets.is_disjoint(&other.datasets);
         self.union(other)
     }

@@ -13,7 +13,8 @@ use runi_formats::plain::{JsonRecord, json_records_with};
 use runi_io::canonical::{self, json_value};
 use runi_io::connector::{contract_of, read_all};
 use runi_io::redaction::HIDDEN;
-use runi_io::source::SourceSpec;
+use runi_io::source::{SourceSpec, WARN_ABOUT_DRIFT};
+use runi_model::contract::Contract;
 use runi_model::diagnostics::run::{INCOMPLETE_COMMIT, OUTPUT_CONFLICT};
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, Pipeline, RowEncoding, RowRoute};
@@ -232,7 +233,11 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<QuarantineEn
 
     let mut found = Vec::new();
     for pattern in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
-        let contract = contract_of("quarantine", &*quarantine::schema_for(&pattern.format)?);
+        // An earlier version may have written fewer columns.
+        let contract = Contract {
+            drift: WARN_ABOUT_DRIFT,
+            ..contract_of("quarantine", &*quarantine::schema_for(&pattern.format)?)
+        };
         let paths = match is_glob(&pattern.path) && !pattern.format.is_table() {
             true => options.connectors.file_names(&pattern, &options.root)?,
             false => vec![pattern.path.clone()],

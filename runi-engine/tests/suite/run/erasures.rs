@@ -26,6 +26,15 @@ Contract: Contact
   city   string
   email  string  @pii(email) @access(support)
 
+Contract: Tagged
+  id     int64
+  email  string  @pii(email) @access(support)
+  x      string
+
+Contract: Pseudonymous
+  id     int64
+  email  string  @pii(phone) @mask(hash)
+
 Contract: Resident
   id    int64  @required
   city  string
@@ -129,6 +138,7 @@ fn only_a_column_s_own_case_conversion_makes_its_hashes_comparable() {
             "trim(upper(email)) as email, replace(city, 'o', '0') as city",
             removed,
         ),
+        ("initcap(lower(email)) as email, city", removed),
         ("trim(email) as email, city", reported),
         ("trim(email) as email, lower(city) as city", reported),
         ("coalesce(email, lower(email)) as email, city", reported),
@@ -136,6 +146,37 @@ fn only_a_column_s_own_case_conversion_makes_its_hashes_comparable() {
         let sql = format!("select {columns} from customers");
         assert_eq!(erase_from_query(&sql, "Hashed"), expected, "{sql}");
     }
+}
+
+#[test]
+fn a_join_with_generated_rows_has_no_other_person() {
+    for sql in [
+        "select id, email, x from customers, unnest([city]) as u(x)",
+        "select id, email, x from customers, (values ('a')) as v(x)",
+        "select id, email, (select 'a') as x from customers",
+    ] {
+        assert_eq!(erase_from_query(sql, "Tagged"), (1, true), "{sql}");
+    }
+}
+
+#[test]
+fn a_hashed_constant_is_not_reported() {
+    let sql = "select id, cast(null as string) as email from customers";
+    let fixture = shop(&format!(
+        "Scenario: Query\n  {CUSTOMERS}\n  @do   {sql}\n  \
+         @sink(type=csv, path=\"out.csv\", contract=Pseudonymous)\n"
+    ));
+    fixture.run_all().succeeds();
+
+    let report = erase_ann(&fixture);
+
+    let output = report.locations.iter().find(|it| it.path == "out.csv");
+    let output = output.unwrap();
+    assert_eq!(
+        (output.removed, output.problems.len()),
+        (1, 0),
+        "{output:?}"
+    );
 }
 
 #[test]
