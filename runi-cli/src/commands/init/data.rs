@@ -85,11 +85,6 @@ pub(super) fn infer(
         ));
         if Path::new(&dataset.path).is_absolute() {
             // Only an environment may refer to files outside of the workspace.
-            shell.note(&format!(
-                "`{}` is outside the workspace, so only `dev` reads it, through `[env.dev.sources]` \
-                 in `Runi.toml`; for other environments, copy it into the workspace",
-                dataset.path
-            ));
             let _ = write!(
                 manifest,
                 "\n[env.dev.sources.\"load-{}.{view}\"]\npath = {:?}\n",

@@ -144,8 +144,18 @@ pub(super) fn exec(
         let InferredWorkspace { files, found } = infer(&target, &args.from, None, global, shell)?;
         reject_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
         let count = files.len();
+        let has_outside_data = files
+            .iter()
+            .any(|(_, text)| text.contains("[env.dev.sources."));
         write_files(&target, files)?;
+
         shell.status(StatusTone::Note, "Read", &found);
+        if has_outside_data {
+            shell.note(
+                "the data is outside the workspace, so only `dev` reads it, through \
+                 `[env.dev.sources]` in `Runi.toml`; for other environments, copy it into the workspace",
+            );
+        }
         print_created(&args.path, count, &["check", "run"], global, shell);
         return Ok(Exit::Ok);
     }

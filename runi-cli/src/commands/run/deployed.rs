@@ -38,7 +38,8 @@ pub(super) fn check_not_deployed(
                  with those of other code"
             );
             let hint = format!(
-                "review the change with `runi plan --env {}`, or run it in another environment",
+                "review the change with `runi plan --env {}`, or run it in an environment with its \
+                 own `outputs`",
                 shell_word(environment)
             );
             return Err(CommandError::problems(message)

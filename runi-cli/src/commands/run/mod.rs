@@ -214,12 +214,7 @@ pub(super) fn exec(
         None => args.scenarios.clone(),
     };
     if args.changed.is_some() && selectors.is_empty() {
-        shell.note("no scenario has changed");
-        if is_json && args.is_preview() {
-            shell.print_json(&preview::to_json(&[], &[]))?;
-        } else if is_json {
-            shell.print_json(&to_json(&RunnerSummary::default(), args, shell))?;
-        }
+        print_nothing_changed(args, shell)?;
         return Ok(Exit::Ok);
     }
 
@@ -307,6 +302,16 @@ pub(super) fn exec(
 
     let failure = summary.category().map(Exit::from).or(signing_failure);
     Ok(failure.unwrap_or(recovery::exit_code(&recovered)))
+}
+
+fn print_nothing_changed(args: &RunArgs, shell: &Shell) -> Result<(), CommandError> {
+    shell.note("no scenario has changed");
+
+    match args.format {
+        DataFormat::Human => Ok(()),
+        DataFormat::Json if args.is_preview() => shell.print_json(&preview::to_json(&[], &[])),
+        DataFormat::Json => shell.print_json(&to_json(&RunnerSummary::default(), args, shell)),
+    }
 }
 
 fn note_local_streams(args: &RunArgs, pipelines: &[Pipeline], shell: &Shell) {
