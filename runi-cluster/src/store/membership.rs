@@ -11,7 +11,7 @@
 use super::{Barn, BarnError, QUORUM_TIMEOUT, Raft, RaftTypes, other, peers};
 use openraft::alias::StoredMembershipOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{BasicNode, EntryPayload, Membership, Precondition, RaftMetrics};
+use openraft::{BasicNode, ChangeMembers, EntryPayload, Membership, Precondition, RaftMetrics};
 use runi_http::RetryPolicy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -109,8 +109,7 @@ impl Barn {
         self.check_disk_space()?;
         self.removed.ids().insert(id);
 
-        let current = latest_configuration(&self.raft);
-        change_configuration(&self.raft, &current, |voters, nodes| {
+        change_configuration(&self.raft, |voters, nodes| {
             voters.remove(&id);
             nodes.remove(&id);
         })
@@ -131,10 +130,11 @@ pub(super) async fn admit(
     }
 
     if address_of(&configuration, id) != Some(address) {
-        change_configuration(raft, &configuration, |_, nodes| {
-            nodes.insert(id, BasicNode::new(address));
-        })
-        .await?;
+        // This adds a learner if the server is new.
+        let change = ChangeMembers::SetNodes(BTreeMap::from([(id, BasicNode::new(address))]));
+        raft.change_membership_if(change, true, [is_in_effect(&configuration)])
+            .await
+            .map_err(BarnError::unavailable)?;
     }
 
     if is_voter(&configuration, id) {
@@ -143,7 +143,7 @@ pub(super) async fn admit(
     wait_for_replication(raft, id).await?;
 
     // This fails if the learner was removed meanwhile, because a voter needs an address.
-    change_configuration(raft, &latest_configuration(raft), |voters, _| {
+    change_configuration(raft, |voters, _| {
         voters.insert(id);
     })
     .await
@@ -165,26 +165,28 @@ async fn wait_for_replication(raft: &Raft, learner: u64) -> Result<(), BarnError
     replicated.map(drop).map_err(BarnError::unavailable)
 }
 
-/// Commits a configuration with at most one voter more or less. Fails unless `current` is still in
-/// effect.
+/// Commits a configuration with at most one voter more or less. Fails after a concurrent change.
 async fn change_configuration(
     raft: &Raft,
-    current: &Configuration,
     change: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, BasicNode>),
 ) -> Result<(), BarnError> {
+    let current = latest_configuration(raft);
     let mut voters = current.membership().voter_ids().collect();
     let nodes = current.membership().nodes();
     let mut nodes = nodes.map(|(id, node)| (*id, node.clone())).collect();
     change(&mut voters, &mut nodes);
 
     let changed = Membership::new(vec![voters], nodes).map_err(other)?;
-    let is_unchanged = Precondition::LastMembershipLogId {
-        last_membership_log_id: *current.log_id(),
-    };
-    raft.append_membership(changed, EntryPayload::Blank, [is_unchanged])
+    raft.append_membership(changed, EntryPayload::Blank, [is_in_effect(&current)])
         .await
         .map(drop)
         .map_err(BarnError::unavailable)
+}
+
+fn is_in_effect(configuration: &Configuration) -> Precondition<RaftTypes> {
+    Precondition::LastMembershipLogId {
+        last_membership_log_id: *configuration.log_id(),
+    }
 }
 
 /// The configuration in effect, which may not be committed yet.
@@ -346,6 +348,23 @@ mod tests {
                 assert_eq!(Vec::from_iter(barn.servers().addresses.into_keys()), [1]);
                 joining.barn.close().await;
             }
+            barn.close().await;
+        });
+    }
+
+    #[test]
+    fn a_voter_can_change_its_address() {
+        runtime().block_on(async {
+            let ca = CertificateAuthority::generate().unwrap();
+            let server = Server::start(&ca, 1).await;
+            let barn = &server.barn;
+
+            admit(&barn.raft, &barn.removed, 1, "127.0.0.1:1")
+                .await
+                .unwrap();
+
+            barn.commit(Transaction::default()).await.unwrap();
+            assert_eq!(barn.servers().addresses[&1], "127.0.0.1:1");
             barn.close().await;
         });
     }
