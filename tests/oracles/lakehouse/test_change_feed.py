@@ -304,8 +304,10 @@ def test_an_expired_log_names_its_retention_and_no_cursor(runi, tmp_path):
     replica.assert_fails("future, raise the table's `delta.logRetentionDuration`")
 
 
-@pytest.mark.parametrize("removed", ["new", "newer"])
-def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed):
+@pytest.mark.parametrize(
+    ("removed", "error"), [("new", "several rows"), ("newer", "has a new row")]
+)
+def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed, error):
     replica = Replica(runi, tmp_path)
     replica.put(range(3), configuration=FEED)
     replica.run("run")
@@ -314,7 +316,7 @@ def test_a_key_stays_while_one_of_its_rows_does(runi, tmp_path, removed):
     replica.table().update(
         new_values={"part": 9}, predicate=f"id = 1 and v = '{removed}'"
     )
-    replica.assert_fails("several rows")
+    replica.assert_fails(error)
 
     replica.table().delete(f"id = 1 and v = '{removed}'")
     replica.assert_catches_up()
