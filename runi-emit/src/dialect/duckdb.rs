@@ -218,11 +218,21 @@ impl ScriptDialect for DuckDbDialect {
         } else {
             "1".to_owned()
         };
-        let (up, down) = (zeros(shift), zeros(-shift));
-        format!(
-            "(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) \
-             as decimal(38, 0)) * {unit})"
-        )
+        let left = format!("runi_sql.unscaled({left})");
+        let right = format!("runi_sql.unscaled({right})");
+
+        // With more zeros, a dividend of 20 digits would overflow 128 bits.
+        let quotient = if shift > 18 {
+            let (first, second) = (zeros(shift / 2), zeros(shift - shift / 2));
+            format!("runi_sql.long_division({left} * 1{first}, {right}, 1{second})")
+        } else {
+            format!(
+                "{left} * 1{} // ({right} * 1{})",
+                zeros(shift),
+                zeros(-shift)
+            )
+        };
+        format!("(cast({quotient} as decimal(38, 0)) * {unit})")
     }
 
     fn try_cast(&self, text: &str, type_name: &str) -> String {

@@ -2,6 +2,10 @@
 create or replace macro runi_sql.unscaled(x) as
   cast(replace(cast(x as text), '.', '') as hugeint);
 
+-- `x * factor // y`, without computing that product.
+create or replace macro runi_sql.long_division(x, y, factor) as
+  (x // y) * factor + (x % y) * factor // y;
+
 -- Null if the text is not JSON. Numbers become marked texts, because DuckDB would read them as floats.
 create or replace macro runi_sql.json_value(x) as
   case when json_valid(x) then cast(replace(replace(replace(
