@@ -356,8 +356,13 @@ fn rows_that_depend_on_a_value_are_reported_or_rejected() {
             Inferred,
         ),
         (
-            "select id, row_number() over () as x from (select id, salary from people order by salary limit 10) q",
+            "select id from (select id, salary from people order by salary limit 10) q",
             Inferred,
+        ),
+        // The numbers inherit the order, and so rank the salaries.
+        (
+            "select id, row_number() over () as x from (select id, salary from people order by salary limit 10) q",
+            Verdict::Leaked,
         ),
         (
             "select n as x from guesses except (select n from guesses except select salary from people)",
