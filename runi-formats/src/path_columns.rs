@@ -2,7 +2,7 @@
 //! `sales/day=2026-01-05/part-0.parquet`.
 
 use crate::convert::{ColumnCells, ParsedColumn};
-use arrow::array::{ArrayRef, UInt32Array};
+use arrow::array::{ArrayRef, BinaryViewArray, UInt32Array};
 use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::take;
 use arrow::datatypes::{DataType, FieldRef, Schema};
@@ -10,6 +10,7 @@ use runi_io::cell::{CellKind, CellSpan};
 use runi_io::source::{DataFile, SchemaDrift, SourceSpec};
 use runi_io::{StorageError, hive};
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// The value of each column, as text.
 pub(crate) type PathValues = HashMap<String, Option<String>>;
@@ -72,6 +73,14 @@ impl ConstantColumn {
     /// # Errors
     /// When no text can be converted to this type.
     pub(crate) fn new(ty: &DataType, text: Option<&str>) -> Result<Self, StorageError> {
+        if *ty == DataType::BinaryView {
+            let bytes = text.and_then(partition_bytes);
+            return Ok(Self {
+                has_failed: text.is_some() && bytes.is_none(),
+                value: Arc::new(BinaryViewArray::from_iter([bytes])),
+            });
+        }
+
         let data = Buffer::from(text.unwrap_or_default().as_bytes());
         let cell = text.map_or(CellSpan::NULL, |text| {
             CellSpan::new(CellKind::Bare, 0, text.len())
@@ -109,4 +118,23 @@ impl ConstantColumn {
             failures: self.has_failed.then(|| BooleanBuffer::new_set(rows)),
         })
     }
+}
+
+/// The bytes of a binary [partition value]. Spark stores them as they are, and delta-rs spells out the
+/// escape sequence of each byte, as in `\u0001\u00FF`. `None` if the text still has other escapes, like a
+/// directory name that is not UTF-8.
+///
+/// [partition value]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#partition-value-serialization
+fn partition_bytes(text: &str) -> Option<Vec<u8>> {
+    if text.contains('%') || text.contains("\\x") {
+        return None;
+    }
+
+    let unescape = |escape: &[u8]| {
+        let digits = escape.strip_prefix(b"\\u00")?;
+        hex::decode(digits).ok()?.first().copied()
+    };
+
+    let unescaped: Option<Vec<u8>> = text.as_bytes().chunks(6).map(unescape).collect();
+    Some(unescaped.unwrap_or_else(|| text.as_bytes().to_vec()))
 }

@@ -8,6 +8,7 @@ It also needs `iconv`.
 import gzip
 import io
 import os
+import struct
 import subprocess
 import zipfile
 from datetime import date, datetime, time
@@ -168,3 +169,36 @@ for name, (rows, areas) in HEADERS.items():
     for area in areas:
         sheet.merge_cells(area)
 book.save("headers.xlsx")
+
+book = openpyxl.Workbook()
+book.active.append(["amount", "day"])
+for format_code in ["G/標準", "G/通用格式", "[Red]G/표준"]:
+    book.active.append([46085.5, date(2026, 3, 4)])
+    book.active.cell(book.active.max_row, 1).number_format = format_code
+book.save("general.xlsx")
+
+
+class CalculatedString(xlwt.Cell.FormulaCell):
+    """A formula with a cached string, which continues in further records if it is long."""
+
+    def __init__(self, row, cached):
+        super().__init__(row, 0, 15, xlwt.Formula(f'REPT("{cached[0]}",{len(cached)})'))
+        self.cached = cached
+
+    def get_biff_data(self):
+        formula = bytearray(super().get_biff_data())
+        formula[10] = 0  # The result is a string.
+        is_wide = not self.cached.isascii()
+        encoding, first = ("utf-16-le", 4110) if is_wide else ("ascii", 8221)
+        parts = [(0x0207, struct.pack("<H?", len(self.cached), is_wide) + self.cached[:first].encode(encoding))]
+        if self.cached[first:]:
+            parts.append((0x003C, bytes([is_wide]) + self.cached[first:].encode(encoding)))
+        return bytes(formula) + b"".join(struct.pack("<HH", kind, len(data)) + data for kind, data in parts)
+
+
+book = xlwt.Workbook()
+sheet = book.add_sheet("Strings")
+sheet.write(0, 0, "text")
+for r, cached in enumerate(["a" * 5000, "b" * 9000, "語" * 5000], 1):
+    sheet.row(r).insert_cell(0, CalculatedString(r, cached))
+book.save("long_strings.xls")

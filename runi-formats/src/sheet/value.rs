@@ -15,6 +15,9 @@ const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
 /// The error for a formula without a cached result.
 pub(super) const NO_VALUE: &str = "#FORMULA without a value";
 
+/// The error for a formula in an `.xls` file whose cached string cannot be read in full.
+pub(super) const TRUNCATED: &str = "#FORMULA with a long string";
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum SheetValue {
     Text(String),

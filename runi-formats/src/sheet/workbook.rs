@@ -1,19 +1,25 @@
 //! Opens a workbook by its content, and reads the cells of a sheet row by row.
 
-use super::value::{NO_VALUE, SheetValue};
+use super::value::{NO_VALUE, SheetValue, TRUNCATED};
 use super::{LONG_ROW, MAX_ROW, WorkbookError, ods};
 use bytes::Bytes;
 use calamine::{
-    Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError,
+    Data, Dimensions, Reader, SheetType, SheetVisible, Style, Xls, XlsError, XlsOptions, Xlsx,
+    XlsxError,
 };
 use memchr::memmem;
 use runi_model::ir::SHEET_COLUMNS;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{Cursor, Read};
 use zip::ZipArchive;
 
 /// The maximum number of rows in a sheet, as in LibreOffice's very large spreadsheets.
 const SHEET_ROWS: u32 = 1 << 24;
+
+/// The bytes that one `String` record of an `.xls` file has for its characters; see [MS-XLS] 2.4.268.
+///
+/// [MS-XLS]: https://learn.microsoft.com/en-us/openspecs/office_file_formats/ms-xls/
+const STRING_RECORD_BYTES: usize = 8221;
 
 pub(super) type WorkbookArchive = ZipArchive<Cursor<Bytes>>;
 
@@ -329,6 +335,7 @@ fn xlsx_cells(
         Vec::new()
     };
     let areas = MergedAreas::new(areas);
+    let general = localized_general_cells(workbook, name).map_err(|_| WorkbookError::Damaged)?;
     let mut cells = workbook
         .worksheet_cells_reader(name)
         .map_err(|_| WorkbookError::Damaged)?;
@@ -337,7 +344,10 @@ fn xlsx_cells(
         .next_cell_with_formula_metadata()
         .map_err(|_| WorkbookError::Damaged)?
     {
-        let data = Data::from(cell.value);
+        let data = match Data::from(cell.value) {
+            Data::DateTime(days) if general.contains(&cell.pos) => Data::Float(days.as_f64()),
+            data => data,
+        };
         let is_zero = matches!(&data, Data::Float(number) if *number == 0.0)
             || matches!(&data, Data::DateTime(days) if days.as_f64() == 0.0);
         let has_no_value =
@@ -356,6 +366,41 @@ fn xlsx_cells(
     }
 
     Ok(true)
+}
+
+/// The positions of the cells whose format is "General" under its Chinese, Japanese or Korean name,
+/// such as `G/標準`. calamine takes that `G` for the era of a date.
+fn localized_general_cells(
+    workbook: &mut Xlsx<Cursor<Bytes>>,
+    name: &str,
+) -> Result<HashSet<(u32, u32)>, XlsxError> {
+    let is_general = |style: &Style| {
+        // Like calamine, this goes by the section for positive numbers.
+        let format = style.number_format.as_ref();
+        let section = format.and_then(|it| it.format_code.split(';').next());
+        let names = ["G/標準", "G/通用格式", "G/표준"];
+        section.is_some_and(|section| names.iter().any(|name| section.contains(name)))
+    };
+
+    let mut cells = workbook.worksheet_cells_reader(name)?;
+    let styles: Vec<bool> = cells.styles().iter().map(is_general).collect();
+    let mut positions = HashSet::new();
+    if !styles.contains(&true) {
+        return Ok(positions);
+    }
+
+    while let Some((cell, style)) = cells.next_cell_with_style_id()? {
+        if styles.get(style) == Some(&true) {
+            positions.insert(cell.get_position());
+        }
+    }
+    Ok(positions)
+}
+
+/// Whether the cached string of a formula fills its record, with one or two bytes per character.
+/// calamine ignores the `Continue` records that hold the rest.
+fn fills_string_record(text: &str) -> bool {
+    [STRING_RECORD_BYTES, STRING_RECORD_BYTES / 2].contains(&text.encode_utf16().count())
 }
 
 /// Feeds the cells of a sheet to `rows`. Returns whether the end of the sheet was reached.
@@ -398,8 +443,13 @@ fn xls_cells(
         let has_no_value = !is_calculated
             && is_empty(data)
             && formula(position).is_some_and(|formula| !formula.contains("\"\""));
+        let is_truncated = formula(position).is_some()
+            && matches!(data, Data::String(text) if fills_string_record(text));
+
         let value = if has_no_value {
             Some(SheetValue::Error(NO_VALUE.to_owned()))
+        } else if is_truncated {
+            Some(SheetValue::Error(TRUNCATED.to_owned()))
         } else {
             value(data.clone())
         };

@@ -475,6 +475,20 @@ def test_other_columns_do_not_suggest_a_full_refresh(table):
     assert "do not match the table" in output and "--full-refresh" not in output
 
 
+def test_binary_partition_values_are_read_as_they_were_written(table):
+    values = [b"\x01\xff", b"ab", "é".encode(), None]
+    written = [{"id": id, "v": value} for id, value in enumerate(values, 1)]
+    table.create(written, partition_by="v")
+    table.write("contracts/row.contract", ROW.replace("string", "binary"))
+
+    assert table.source_rows() == written
+
+    # Spark stores the bytes themselves.
+    add = table.latest("add")
+    table.commit_actions({"add": add | {"partitionValues": {"v": "cafe"}}})
+    assert b"cafe" in [row["v"] for row in table.source_rows()]
+
+
 def test_an_omitted_partition_column_must_be_written(table):
     table.create([{"id": 1, "v": "a", "p": "x"}], partition_by="p")
 

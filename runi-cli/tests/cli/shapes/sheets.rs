@@ -107,6 +107,29 @@ fn dates_are_read_as_users_type_them_but_never_guessed() {
 }
 
 #[test]
+fn the_general_format_is_no_date_in_any_language() {
+    let name = "general.xlsx";
+    let space = copy(
+        name,
+        file(name),
+        "type=spreadsheet",
+        "amount string; day string",
+    );
+
+    assert_eq!(run(&space), ("46085.5,2026-03-04\n".repeat(3), Vec::new()));
+}
+
+#[test]
+fn a_formula_string_that_cannot_be_read_in_full_is_quarantined() {
+    let name = "long_strings.xls";
+    let (rows, errors) = run(&copy(name, file(name), "type=spreadsheet", "text string"));
+
+    assert_eq!(rows.trim_end(), "a".repeat(5000));
+    let error = |row| format!("{row}: `text`: `#FORMULA with a long string in cell A{row}`");
+    assert_eq!(errors, [error(3), error(4)]);
+}
+
+#[test]
 fn formulas_have_their_stored_values() {
     let space = copy(
         "f.xlsx",
