@@ -8,8 +8,9 @@ use crate::parser::calls::call_with;
 use crate::parser::template::{Rewritten, string};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, Query, Spanned, VisitMut, VisitorMut,
+    FunctionArguments, Ident, ObjectName, Query, Spanned, VisitMut, VisitorMut,
 };
+use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_model::sql::SqlError;
 use std::ops::ControlFlow;
 
@@ -110,14 +111,28 @@ impl Resolver<'_, '_> {
             }
 
             let Some(row) = table.and_then(|table| self.whole_row(table)) else {
-                let message = format!("`{name}.*` is not supported as an argument here");
-                let help = "after an outer join, use a column that is never null, such as the join \
-                     key; otherwise, give each column of the table a name";
-                return self.expander.reject(span, message, help);
+                return self.reject_row_argument(name, span);
             };
             *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
         }
         Ok(())
+    }
+
+    fn reject_row_argument(&self, name: &mut ObjectName, span: Span) -> Rewritten<()> {
+        let is_table = single_ident(name).is_some_and(|table| {
+            let mut scopes = self.scopes.iter();
+            scopes.any(|scope| scope.relation(&mut table.clone()).is_some())
+        });
+        if !is_table {
+            let message = format!("`{name}` is not a table of this query");
+            let help = "use a name or an alias from `from`";
+            return self.expander.reject(span, message, help);
+        }
+
+        let message = format!("`{name}.*` is not supported as an argument here");
+        let help = "after an outer join, use a column that is never null, such as the join key; \
+             otherwise, give each column of the table a name";
+        self.expander.reject(span, message, help)
     }
 
     /// Whether every row of this `select` has a row of the table. After an outer join, its columns
