@@ -1585,3 +1585,284 @@ fn a_redacted_copy_of_a_hash_is_not_reported() {
 
     erase_ada(&space, "a").exits(0);
 }
+
+/// A workspace whose scenarios fill `who` from the field `FIELD` of the customers.
+struct Repurposed {
+    space: Space,
+    feature: String,
+}
+
+impl Repurposed {
+    /// `rules` are the type and the mask of `who`. `more` follows the query.
+    fn new(rules: &str, more: &str) -> Self {
+        let space = Space::empty();
+        space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");
+        space.write("contracts/shop.contract", CONTRACTS);
+        space.write(
+            "contracts/who.contract",
+            format!("Contract: Who\n  who  {rules}\n\nContract: Copied\n  who  int64\n"),
+        );
+
+        let feature = format!(
+            "Feature: Shop\n\nScenario: Load\n  \
+             @source(type=csv, path=\"in/customers.csv\", contract=Customer) as customers\n  \
+             @do select FIELD as who from customers\n  {more}\n"
+        );
+        Self { space, feature }
+    }
+
+    fn fill_from(&self, field: &str) {
+        let feature = self.feature.replace("FIELD", field);
+        self.space.write("features/shop.dsl", feature);
+    }
+
+    fn set_customers(&self, rows: &str) {
+        let csv = format!("id,email,age,invited_by\n{rows}\n");
+        self.space.write("in/customers.csv", csv);
+    }
+
+    fn load(&self, field: &str, row: &str, flags: &[&str]) {
+        self.fill_from(field);
+        self.set_customers(row);
+        self.space.runi(&[&["run"], flags].concat()).exits(0);
+    }
+
+    /// Loads Ann with the field `before`, and then Zed with the field `after`.
+    fn change(&self, before: &str, after: &str) {
+        self.load(before, ANN_ROW, &[]);
+        self.load(after, ZED_ROW, &[]);
+    }
+
+    fn erase(&self, subject: &str) -> CommandResult {
+        self.space.runi(&["privacy", "erase", subject, "--yes"])
+    }
+}
+
+const APPENDED_WHO: &str = r#"@sink(type=delta, path="out/who", contract=Who, mode=append)"#;
+const ANN_ROW: &str = "7,ann@example.com,40,";
+const ZED_ROW: &str = "8,zed@example.com,50,";
+const OVERWRITTEN_WHO: &str = r#"@sink(type=delta, path="out/who", contract=Who)"#;
+const VACUUM_WHO: [&str; 6] = ["table", "vacuum", "out/who", "--keep", "0s", "--yes"];
+const IN_WHO: &str = "the person may be in the column `who`";
+
+#[test]
+fn a_column_that_used_to_have_an_identifier_is_searched_for_it() {
+    let encrypted = (
+        "string  @mask(encrypt)",
+        "email",
+        "cast(age as string)",
+        ANN,
+    );
+    let key = ("int64", "id", "age", "Customer.id=7");
+
+    for (rules, before, after, subject) in [encrypted, key] {
+        let shop = Repurposed::new(rules, APPENDED_WHO);
+        shop.change(before, after);
+
+        shop.erase(subject).exits(1).stdout_has(&[IN_WHO]);
+        assert_eq!(shop.space.table("out/who").len(), 2);
+        shop.erase("Customer.id=9").exits(0);
+    }
+}
+
+#[test]
+fn a_column_that_used_to_have_a_hash_of_the_address_is_reported() {
+    let shop = Repurposed::new("string  @mask(hash)", APPENDED_WHO);
+    shop.load("lower(email)", ANN_ROW, &[]);
+    shop.load("cast(age as string)", ZED_ROW, &["--adopt"]);
+
+    shop.erase(ANN)
+        .exits(1)
+        .stdout_has(&["some values of `who` may have been hashed"]);
+}
+
+#[test]
+fn a_dropped_column_with_encrypted_addresses_is_reported() {
+    let shop = Repurposed::new("string  @mask(encrypt)\n  one  int64", APPENDED_WHO);
+    shop.load("1 as one, email", ANN_ROW, &[]);
+    shop.set_customers(ZED_ROW);
+
+    shop.space
+        .replace("contracts/who.contract", "who  string  @mask(encrypt)", "");
+
+    shop.erase(ANN)
+        .exits(1)
+        .stdout_has(&["encrypted identifiers in `who`"]);
+}
+
+#[test]
+fn a_column_that_never_had_an_identifier_is_not_searched_for_it() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("age", "age + 1");
+
+    shop.erase("Customer.id=40").exits(0);
+}
+
+#[test]
+fn rows_from_before_a_column_became_an_identifier_are_not_deleted() {
+    // Customer 40 has invited Ann, who is also 40 years old.
+    for before in ["age", "invited_by"] {
+        let shop = Repurposed::new("int64", APPENDED_WHO);
+        shop.load(before, "7,ann@example.com,40,40", &[]);
+        shop.load("id", ZED_ROW, &[]);
+
+        shop.erase("Customer.id=40")
+            .exits(1)
+            .stdout_has(&["--with Who"]);
+
+        assert_eq!(column(&shop.space, "out/who", "who"), ["40", "8"]);
+    }
+}
+
+#[test]
+fn a_row_is_deleted_if_an_unchanged_column_matches_too() {
+    let shop = Repurposed::new("int64\n  id  int64", APPENDED_WHO);
+    shop.change("id, age", "id, id");
+    shop.set_customers("9,eve@example.com,50,");
+
+    shop.erase("Customer.id=8").exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "id"), ["7"]);
+}
+
+#[test]
+fn shared_rows_in_old_versions_are_reported_until_they_are_vacuumed() {
+    let shop = Repurposed::new("int64\n  id  int64", OVERWRITTEN_WHO);
+    shop.load("id, invited_by", "8,zed@example.com,50,7", &[]);
+    shop.load("id, invited_by", ZED_ROW, &[]);
+
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&["runi table vacuum out/who --keep 0s"]);
+
+    shop.space.runi(&VACUUM_WHO).exits(0);
+    shop.erase("Customer.id=7").exits(0);
+}
+
+#[test]
+fn the_lineage_of_a_version_that_a_restore_has_undone_is_searched() {
+    let shop = Repurposed::new("int64", OVERWRITTEN_WHO);
+    shop.change("age", "id");
+    shop.set_customers(ANN_ROW);
+
+    let restore = ["table", "restore", "out/who", "--to", "0", "--yes"];
+    shop.space.runi(&restore).exits(0);
+    shop.fill_from("age");
+
+    shop.erase("Customer.id=8").exits(1).stdout_has(&[IN_WHO]);
+}
+
+#[test]
+fn a_downstream_table_inherits_the_former_lineage_of_an_overwritten_file() {
+    let scenarios = r#"@sink(type=csv, path="out/who.csv", contract=Who)
+
+Scenario: Copy
+  @source(type=csv, path="out/who.csv", contract=Who) as copied
+  @sink(type=sqlite, path="shop.db", table=copied, contract=Copied, mode=append)"#;
+    let shop = Repurposed::new("int64", scenarios);
+    shop.change("id", "age");
+
+    shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
+}
+
+#[test]
+fn the_former_lineage_of_a_table_applies_until_its_old_versions_are_vacuumed() {
+    let shop = Repurposed::new("int64", OVERWRITTEN_WHO);
+    shop.change("id", "age");
+
+    shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
+
+    shop.space.runi(&VACUUM_WHO).exits(0);
+    // Zed is 50 years old.
+    shop.erase("Customer.id=50").exits(0);
+}
+
+#[test]
+fn a_table_is_searched_after_its_scenario_has_stopped_reading_the_subject() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("id", "id");
+
+    let feature = format!(
+        r#"Feature: Shop
+
+Scenario: Customers
+  @source(type=csv, path="in/customers.csv", contract=Customer) as customers
+  @sink(type=csv, path="out/customers.csv", contract=Readable)
+
+Scenario: Load
+  @source(type=csv, path="in/stores.csv", contract=Copied) as stores
+  {APPENDED_WHO}
+"#
+    );
+    shop.space.write("features/shop.dsl", feature);
+
+    shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
+}
+
+#[test]
+fn a_renamed_field_keeps_its_lineage() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("id", "id");
+
+    let rename = "@renamed_from(id, to=number, until=2999-01-01)";
+    shop.space.write(
+        "contracts/shop.contract",
+        format!("Contract: Customer\n  @key(number)\n  {rename}\n  number  int64  @required\n"),
+    );
+    shop.fill_from("number");
+
+    shop.erase("Customer.number=7").exits(0);
+    assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
+}
+
+#[test]
+fn the_keys_of_another_contract_must_be_confirmed() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("id", "id");
+    for file in ["contracts/shop.contract", "features/shop.dsl"] {
+        let text = shop.space.text(file).replace("Customer", "Client");
+        shop.space.write(file, text);
+    }
+
+    shop.erase("Client.id=7").exits(1);
+    assert_eq!(column(&shop.space, "out/who", "who"), ["7", "8"]);
+
+    let confirmed = ["privacy", "erase", "Client.id=7", "--with", "Who", "--yes"];
+    shop.space.runi(&confirmed).exits(0);
+    assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
+}
+
+#[test]
+fn the_condition_of_an_assignment_is_not_a_former_origin() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    let query = "@do select FIELD as who from customers";
+    let steps = "@step(name=Copy)\n    @do who = id\n  @step(name=Again)\n    @when age > 45\n    @do who = id";
+    let shop = Repurposed {
+        feature: shop.feature.replace(query, steps),
+        ..shop
+    };
+    shop.change("id", "id");
+
+    shop.erase("Customer.id=7").exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
+}
+
+#[test]
+fn a_quarantined_hash_of_the_address_is_reported_after_its_column_has_changed() {
+    let scenarios = r#"@sink(type=csv, path="out/who.csv", contract=Who)
+
+Scenario: Check
+  @source(type=csv, path="out/who.csv", contract=Loose) as hashed
+  Then it is short: `length(who) < 5`
+  @sink(type=csv, path="out/short.csv")"#;
+    let shop = Repurposed::new("string  @mask(hash)\n  id  int64", scenarios);
+    shop.space.write(
+        "contracts/loose.contract",
+        "Contract: Loose\n  who  string\n  id  int64\n",
+    );
+    shop.change("id, email", "id, cast(age as string)");
+
+    let erase = ["privacy", "erase", ANN, "--format", "json"];
+    assert_unmatchable(shop.space.runi(&erase), ".runi/quarantine/check/*.jsonl");
+}

@@ -196,6 +196,7 @@ impl ExistingTable {
                 found.rows += count(&row_matches.own & &visible);
                 found.old_rows += count(&row_matches.own & &!&visible);
                 found.shared_rows += count(&row_matches.shared & &visible);
+                found.has_old_shared_rows |= count(&row_matches.shared & &!&visible) > 0;
                 rows.append_buffer(&row_matches.own);
             }
             let rows = rows.finish();

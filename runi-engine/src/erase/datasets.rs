@@ -1,6 +1,6 @@
 //! The sources and outputs of a workspace, with their column lineage.
 
-use crate::lineage::{ColumnId, ValueFlow, ValueFlows, trace};
+use crate::lineage::{ColumnId, ValueFlow, ValueFlows, trace, value_inputs};
 use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_model::contract::{Contract, Field, Mask};
@@ -83,6 +83,9 @@ pub(super) struct ErasureDatasets<'a> {
     pub(super) all: Vec<ErasureDataset<'a>>,
     /// Each scenario with the columns of its nodes.
     pub(super) scenarios: Vec<(&'a Pipeline, Vec<ValueFlows>)>,
+    /// The direct upstream columns of each output column, as a run records them in its state. Unlike
+    /// a [`ValueFlow`], they include the conditions of assignments.
+    pub(super) compiled_inputs: BTreeMap<ColumnId, BTreeSet<ColumnId>>,
 }
 
 impl<'a> ErasureDatasets<'a> {
@@ -92,6 +95,7 @@ impl<'a> ErasureDatasets<'a> {
         let mut found = Self {
             all: Vec::new(),
             scenarios: Vec::new(),
+            compiled_inputs: BTreeMap::new(),
         };
         for pipeline in pipelines {
             found.add_scenario(pipeline, options);
@@ -129,7 +133,39 @@ impl<'a> ErasureDatasets<'a> {
         for sink in others {
             self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
         }
+        self.add_compiled_inputs(pipeline, &traced);
         self.scenarios.push((pipeline, traced));
+    }
+
+    fn add_compiled_inputs(&mut self, pipeline: &Pipeline, traced: &[ValueFlows]) {
+        let sources: BTreeMap<&str, &ValueFlows> = (pipeline.sources())
+            .filter_map(|(node, _)| Some((node.name.as_str(), traced.get(node.id.index())?)))
+            .collect();
+
+        for lineage in &pipeline.lineage {
+            let sink = pipeline.sinks.iter().find(|it| it.name == lineage.sink);
+            let Some(at) = sink.and_then(|sink| self.written_by(sink)) else {
+                continue;
+            };
+
+            for column in &lineage.columns {
+                let flows = value_inputs(column)
+                    .filter_map(|input| sources.get(input.view.as_str())?.get(&input.column));
+                self.compiled_inputs
+                    .entry((at, column.column.clone()))
+                    .or_default()
+                    .extend(flows.flat_map(|flow| &flow.origins).cloned());
+            }
+        }
+    }
+
+    /// The index of the dataset that a sink writes.
+    fn written_by(&self, sink: &SinkNode) -> Option<usize> {
+        let location = sink.location.of_all_intervals();
+        let identity = LocationPattern::new(&location.path);
+        self.all.iter().position(|dataset| {
+            dataset.sink.is_some() && LocationPattern::new(&dataset.location.path) == identity
+        })
     }
 
     pub(super) fn column(&self, (dataset, name): &ColumnId) -> Option<&ErasureColumn> {
@@ -330,15 +366,11 @@ impl<'a> ErasureDatasets<'a> {
         };
         let columns: Vec<_> = sink.columns.iter().map(column).collect();
 
-        let location = sink.location.of_all_intervals();
-        let identity = LocationPattern::new(&location.path);
-        let is_same = |dataset: &ErasureDataset<'_>| {
-            dataset.sink.is_some() && LocationPattern::new(&dataset.location.path) == identity
-        };
-        let at = self.all.iter().position(is_same).unwrap_or(self.all.len());
-        if at == self.all.len() {
+        let at = self.written_by(sink).unwrap_or_else(|| {
+            let location = sink.location.of_all_intervals();
             self.all.push(ErasureDataset::new(location, Some(sink)));
-        }
+            self.all.len() - 1
+        });
         let Some(dataset) = self.all.get_mut(at) else {
             return;
         };

@@ -7,10 +7,10 @@
 use super::datasets::ErasureDatasets;
 use super::matcher::MatchObservations;
 use super::report::ErasureTargetKind;
-use super::stores::ErasureStore;
-use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
+use super::stores::{ErasureStore, predates};
+use super::targets::{ErasureTarget, SearchLayout, SearchedColumn, current_name};
 use crate::error::EngineError;
-use crate::labels::{output_layouts, source_layouts};
+use crate::labels::{Lookup, output_layouts, source_layouts};
 use crate::lineage::{ColumnId, ColumnSchemes};
 use crate::mask::MaskKey;
 use crate::run::RunOptions;
@@ -113,10 +113,11 @@ fn describe_output(
     external: &ExternalSchemes,
     options: &RunOptions,
 ) -> Result<Option<String>, EngineError> {
-    let stored = output_layouts(&sink.dataset_location(), options)?;
+    let location = sink.dataset_location();
+    let recorded = output_layouts(&location, Lookup::StateOnly, options)?;
     let is_hashed = target.columns().any(|it| !it.form.keyed.is_empty());
     let needs_state = is_hashed && observations.is_populated && !target.location.only_appends();
-    if needs_state && stored.recorded.is_empty() {
+    if needs_state && recorded.is_empty() {
         let problem = "its state is missing or damaged, so the key of its hashes is unknown; \
              restore the state, or remove the person from the sources, and reload this output with \
              `--full-refresh`";
@@ -124,7 +125,8 @@ fn describe_output(
     }
 
     let mut columns = ColumnSchemes::new();
-    for column in stored.of_rows.iter().flat_map(|layout| &layout.columns) {
+    let of_rows = output_layouts(&location, Lookup::ExistingRows, options)?;
+    for column in of_rows.iter().flat_map(|layout| &layout.columns) {
         let schemes = columns.entry(current_name(sink, &column.name).to_owned());
         schemes.or_default().extend(column.hash_schemes());
     }
@@ -142,8 +144,7 @@ fn describe_output(
         )));
     }
 
-    let recorded = stored.recorded.iter();
-    match recorded.filter_map(|layout| layout.rehashed_at).max() {
+    match recorded.iter().filter_map(|it| it.rehashed_at).max() {
         Some(time) => describe_old_versions(target, time, options),
         None => Ok(None),
     }
@@ -195,7 +196,7 @@ fn unmatchable_columns(
     let mut unmatchable = Vec::new();
 
     for (name, schemes) in stored.iter().filter(|(_, schemes)| !schemes.is_empty()) {
-        let searched = layouts.iter().flat_map(|layout| &layout.columns);
+        let searched = layouts.iter().flat_map(|layout| layout.compared_columns());
         let searched: Vec<&SearchedColumn> = searched.filter(|it| it.name == *name).collect();
 
         let is_covered = if searched.is_empty() {
@@ -222,9 +223,7 @@ fn describe_old_versions(
     options: &RunOptions,
 ) -> Result<Option<String>, EngineError> {
     for store in ErasureStore::all(target, options)? {
-        // The names of data files only have milliseconds.
-        let oldest = store.oldest_data_file()?;
-        if oldest.is_some_and(|time| time.timestamp_millis() < rehashed_at.timestamp_millis()) {
+        if predates(store.oldest_data_file()?, rehashed_at) {
             return Ok(Some(format!(
                 "earlier versions may have the person's hashes from another mask key or mask, or in a \
                  dropped column; `runi table vacuum {} --keep 0s` shows how to delete those \
@@ -257,11 +256,4 @@ fn searched_schemes(
         searched.extend(current.iter().flatten());
     }
     Ok(searched)
-}
-
-/// The name that a stored column has in the contract of its sink.
-fn current_name<'a>(sink: &'a SinkNode, stored: &'a str) -> &'a str {
-    let mut renames = sink.contract.iter().flat_map(|it| &it.contract.renamed);
-    let rename = renames.find(|it| it.from == stored);
-    rename.map_or(stored, |it| &it.to)
 }

@@ -56,8 +56,8 @@ pub(super) struct MatchObservations {
     pub(super) is_populated: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
-    /// Descriptions of columns and stages that contain the subject, but were removed from their
-    /// scenarios.
+    /// Descriptions of columns and stages that contain the subject, but were changed in their
+    /// scenarios or removed from them.
     pub(super) untraceable: BTreeSet<String>,
     /// The hash schemes of the quarantined records that were not matched, by scenario and stage.
     pub(super) quarantined_schemes: BTreeMap<(String, String), ColumnSchemes>,
@@ -73,6 +73,7 @@ enum RowOwnership {
 struct ColumnMatchers {
     layout: SearchLayout,
     columns: Vec<ColumnMatcher>,
+    former_columns: Vec<ColumnMatcher>,
 }
 
 struct ColumnMatcher {
@@ -117,16 +118,16 @@ impl SubjectMatcher {
 
         let mut layouts = BTreeMap::new();
         for (name, layout) in &target.layouts {
-            let columns = layout
-                .columns
-                .iter()
-                .map(matcher)
-                .collect::<Result<_, EngineError>>()?;
+            let matchers = |columns: &[SearchedColumn]| {
+                let matchers = columns.iter().map(&matcher);
+                matchers.collect::<Result<_, EngineError>>()
+            };
             layouts.insert(
                 name.clone(),
                 ColumnMatchers {
                     layout: layout.clone(),
-                    columns,
+                    columns: matchers(&layout.columns)?,
+                    former_columns: matchers(&layout.former_columns)?,
                 },
             );
         }
@@ -227,11 +228,14 @@ impl SubjectMatcher {
         }
 
         // In an invalid record, the address may be in any cell.
+        let stage = self.layouts.get(name);
         let has_address = || {
-            cells
-                .iter()
-                .filter_map(|(_, text)| text.as_deref())
-                .any(|text| self.has_address(text))
+            let mut cells = cells.iter();
+            cells.any(|(column, text)| {
+                text.as_deref().is_some_and(|text| {
+                    self.has_address(text) || stage.is_some_and(|it| it.has_former(column, text))
+                })
+            })
         };
 
         match (verdict, cells.as_slice()) {
@@ -241,6 +245,24 @@ impl SubjectMatcher {
             (RowOwnership::Other, _) if has_address() => RowOwnership::Shared,
             _ => verdict,
         }
+    }
+
+    /// Whether a column of a dataset may have the subject's value, although the scenario does not
+    /// copy that value there.
+    fn is_unexplained(&self, name: &str) -> bool {
+        let may_have = !self.in_raw_text.is_empty() || self.in_field.0 == name;
+        let mut layouts = self.layouts.values();
+        may_have && layouts.all(|matchers| !matchers.layout.explained.contains(name))
+    }
+
+    /// Whether a cell of a dataset has an identifier that only earlier code could have written there.
+    fn is_untraceable(&self, column: &str, text: &str) -> bool {
+        let has_value = || {
+            self.in_field.1.iter().any(|value| value == text)
+                || self.in_raw_text.contains(&text.trim().to_lowercase())
+        };
+        self.is_unexplained(column) && has_value()
+            || self.layouts.values().any(|it| it.has_former(column, text))
     }
 
     /// Whether `text` contains the subject's email address as a whole word, so `joann@example.com`
@@ -271,13 +293,9 @@ impl ErasureFilter for SubjectMatcher {
     }
 
     fn suspects(&self, name: &str) -> bool {
-        let may_have = !self.in_raw_text.is_empty() || self.in_field.0 == name;
-        may_have
-            && !self.is_quarantine
-            && self
-                .layouts
-                .values()
-                .all(|matchers| !matchers.layout.explained.contains(name))
+        let mut former = self.layouts.values().flat_map(|it| &it.former_columns);
+        !self.is_quarantine
+            && (self.is_unexplained(name) || former.any(|matcher| matcher.column.name == name))
     }
 
     fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {
@@ -342,15 +360,11 @@ impl ErasureFilter for SubjectMatcher {
                 .filter(|(_, verdict)| **verdict != RowOwnership::Own);
             let mut cells =
                 others.filter_map(|(row, _)| canonical::text(column, row).ok().flatten());
-            if self.suspects(field.name())
-                && cells.any(|text| {
-                    self.in_field.1.contains(&text)
-                        || self.in_raw_text.contains(&text.trim().to_lowercase())
-                })
-            {
+            let name = field.name();
+            if self.suspects(name) && cells.any(|text| self.is_untraceable(name, &text)) {
                 self.observations
                     .untraceable
-                    .insert(format!("the column `{}`", field.name()));
+                    .insert(format!("the column `{name}`"));
             }
         }
 
@@ -366,6 +380,19 @@ impl ErasureFilter for SubjectMatcher {
 impl ColumnMatcher {
     fn is_own(&self) -> bool {
         self.column.role.mentioned_by.is_none()
+    }
+
+    /// Decrypts a cell if its column is encrypted. `None` if it was encrypted with another key.
+    fn plain_text(&self, text: String) -> Option<String> {
+        match (&self.key, &self.column.form.encrypted) {
+            (
+                Some(key),
+                Some(EncryptionMask {
+                    contract, field, ..
+                }),
+            ) => decrypt(std::slice::from_ref(key), contract, field, &text).ok(),
+            _ => Some(text),
+        }
     }
 
     /// The known identifiers that match a cell.
@@ -385,6 +412,18 @@ impl ColumnMatcher {
 }
 
 impl ColumnMatchers {
+    /// Whether a cell of one of the [`SearchLayout::former_columns`] has its identifier.
+    fn has_former(&self, column: &str, text: &str) -> bool {
+        let matchers = self.former_columns.iter();
+        matchers
+            .filter(|matcher| matcher.column.name == column)
+            .any(|matcher| {
+                // Nothing rules out a cell that was encrypted with another key.
+                let plain = matcher.plain_text(text.to_owned());
+                plain.is_none_or(|plain| !matcher.find(&plain).is_empty())
+            })
+    }
+
     /// Determines who a row belongs to. `lacks_subject` is whether its subject field is null.
     fn classify(
         &self,
@@ -394,20 +433,11 @@ impl ColumnMatchers {
     ) -> RowOwnership {
         let mut present = Vec::new();
         for (matcher, cell) in self.columns.iter().zip(cells) {
-            let Some(mut text) = cell else { continue };
-            if let (
-                Some(key),
-                Some(EncryptionMask {
-                    contract, field, ..
-                }),
-            ) = (&matcher.key, &matcher.column.form.encrypted)
-            {
-                let Ok(plain) = decrypt(std::slice::from_ref(key), contract, field, &text) else {
-                    observations.has_unreadable = true;
-                    continue;
-                };
-                text = plain;
-            }
+            let Some(text) = cell else { continue };
+            let Some(text) = matcher.plain_text(text) else {
+                observations.has_unreadable = true;
+                continue;
+            };
             let is_found = !matcher.find(&text).is_empty();
             present.push((matcher, text, is_found));
         }

@@ -1,7 +1,8 @@
 //! Erases a data subject's rows from all outputs and quarantines (the GDPR right to erasure).
 //!
 //! - `datasets` traces the lineage of every output column, and the masks applied to it.
-//! - `roles` and `targets` determine which columns identify the subject of a row.
+//! - `roles` and `targets` determine which columns identify the subject of a row, and
+//!   `former_lineage` which ones did so in earlier code.
 //! - `subject` and `matcher` hold the subject's identifiers, and match rows against them.
 //! - `stores` searches files and tables, and deletes rows.
 //! - `leftovers` finds outputs that can no longer be searched, and `hash_schemes` those whose
@@ -13,6 +14,7 @@
 //! retried.
 
 mod datasets;
+mod former_lineage;
 mod hash_schemes;
 mod leftovers;
 mod matcher;
@@ -40,13 +42,14 @@ use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{NodeKind, Pipeline, RowRoute};
+use runi_model::text::shell_word;
 use runi_model::types::DataType;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 use stores::ErasureStore;
 use subject::{DataSubject, KnownIdentifier, canonical_text};
-use targets::{ErasureTarget, targets};
+use targets::{ErasureTarget, SearchLayout, targets};
 
 /// Identifies the data subject to erase. Deliberately not `Debug`, because it holds personal data.
 pub struct ErasureRequest {
@@ -149,7 +152,7 @@ pub fn erase(
         data_subject,
     };
 
-    let mut targets = targets(&roles, &options.project);
+    let mut targets = targets(&roles, request, options);
     let environment = pipelines
         .first()
         .map(|pipeline| pipeline.environment.clone())
@@ -399,8 +402,8 @@ impl Erasure<'_> {
         while has_searched {
             has_searched = false;
             for (target, (known_before, search)) in targets.iter().zip(&mut searches) {
-                let known = target
-                    .columns()
+                let known = (target.layouts.values())
+                    .flat_map(SearchLayout::compared_columns)
                     .map(|column| self.data_subject.values(column.role.identifier).count())
                     .sum();
                 if known == 0 && !target.may_have_dropped_columns()
@@ -508,26 +511,8 @@ impl Erasure<'_> {
                  vacuum it, which permanently deletes those versions";
             problems.push(problem.to_owned());
         }
-        if target.report.kind != ErasureTargetKind::Source && found.shared_rows > 0 {
-            let is_circular = |name: &&String| {
-                **name == self.request.contract || self.request.with.contains(*name)
-            };
-            let with: Vec<String> = observations
-                .mentioned_by
-                .iter()
-                .filter(|name| !is_circular(name) && !observations.others.contains(*name))
-                .chain(&observations.others)
-                .map(|name| format!("--with {name}"))
-                .collect();
-            let or = if with.is_empty() {
-                String::new()
-            } else {
-                format!(", or add `{}` if they are the person's own", with.join(" "))
-            };
-            problems.push(format!(
-                "rows that may be about other people name the person, and \
-                 stay; change them in the sources{or}"
-            ));
+        if target.report.kind != ErasureTargetKind::Source {
+            problems.extend(self.describe_shared(target, &found, observations));
         }
         if target.location.format.is_log()
             && target.report.kind != ErasureTargetKind::Source
@@ -585,6 +570,44 @@ impl Erasure<'_> {
 
         target.report.found = found;
         target.report.problems.extend(problems);
+    }
+
+    /// Explains what to do about the rows that name the subject, but are kept.
+    fn describe_shared(
+        &self,
+        target: &ErasureTarget<'_>,
+        found: &ErasureMatches,
+        observations: &MatchObservations,
+    ) -> Option<String> {
+        if found.shared_rows == 0 {
+            return found.has_old_shared_rows.then(|| {
+                format!(
+                    "earlier versions have rows that name the person, but may be about other \
+                     people; `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                    shell_word(&target.report.path)
+                )
+            });
+        }
+
+        let is_circular =
+            |name: &&String| **name == self.request.contract || self.request.with.contains(*name);
+        let with: Vec<String> = observations
+            .mentioned_by
+            .iter()
+            .filter(|name| !is_circular(name) && !observations.others.contains(*name))
+            .chain(&observations.others)
+            .map(|name| format!("--with {name}"))
+            .collect();
+        let or = if with.is_empty() {
+            String::new()
+        } else {
+            format!(", or add `{}` if they are the person's own", with.join(" "))
+        };
+
+        Some(format!(
+            "rows that may be about other people name the person, and stay; change them in the \
+             sources{or}"
+        ))
     }
 
     /// Explains why the search may have missed rows, because it could not compare masked values.

@@ -155,6 +155,12 @@ impl<'a> SubjectRoles<'a> {
         self.roles.get(column)
     }
 
+    /// Whether an identifier is an email address, which no other cell has by chance.
+    pub(super) fn is_email(&self, identifier: usize) -> bool {
+        let identifier = self.identifiers.get(identifier);
+        identifier.is_some_and(|identifier| identifier.is_email)
+    }
+
     /// The role that all origins of a copied column have.
     pub(super) fn inherited(&self, column: &ErasureColumn) -> Option<&SubjectRole> {
         let mut origins = column.flow.origins.iter().map(|origin| self.role(origin));
@@ -329,7 +335,7 @@ impl<'a> SubjectRoles<'a> {
 }
 
 /// The role of a column that identifies the subject's own rows, as opposed to a mention.
-fn own_role(identifier: usize) -> SubjectRole {
+pub(super) fn own_role(identifier: usize) -> SubjectRole {
     SubjectRole {
         identifier,
         mentioned_by: None,

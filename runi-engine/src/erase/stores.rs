@@ -403,3 +403,8 @@ fn lenient(contract: &Contract, drift: DriftPolicy) -> Contract {
     }
     contract
 }
+
+/// Whether the time of a data file, whose name only has milliseconds, is before that of a load.
+pub(super) fn predates(file: Option<DateTime<Utc>>, load: DateTime<Utc>) -> bool {
+    file.is_some_and(|file| file.timestamp_millis() < load.timestamp_millis())
+}

@@ -1,10 +1,13 @@
 //! The targets and columns that an erasure searches.
 
+use super::ErasureRequest;
 use super::datasets::{ErasureColumn, ErasureDataset, MaskChain};
+use super::former_lineage::FormerLineage;
 use super::report::{ErasureTargetKind, ErasureTargetReport};
-use super::roles::{SUBJECT, SubjectRole, SubjectRoles};
+use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
 use crate::lineage::{ColumnId, ValueFlows, quarantined_columns};
 use crate::quarantine;
+use crate::run::RunOptions;
 use runi_io::connector::ErasureMatches;
 use runi_model::contract::Contract;
 use runi_model::diagnostics::quoted_list;
@@ -27,10 +30,27 @@ pub(super) struct SearchedColumn {
     pub(super) needs_spelling: bool,
 }
 
+impl SearchedColumn {
+    /// One of the [`SearchLayout::former_columns`]. The code that wrote it may have cleaned its values.
+    pub(super) fn former(name: &str, identifier: usize, form: MaskChain) -> Self {
+        Self {
+            name: name.to_owned(),
+            role: own_role(identifier),
+            form,
+            ignores_formatting: true,
+            is_from_same_row: false,
+            needs_spelling: false,
+        }
+    }
+}
+
 /// The searchable columns of a dataset or stage.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SearchLayout {
     pub(super) columns: Vec<SearchedColumn>,
+    /// The columns that may have an identifier in the rows of earlier code, once for each identifier.
+    /// Other rows can have the same value by chance, so a match is reported, but not deleted.
+    pub(super) former_columns: Vec<SearchedColumn>,
     /// The contracts of other people whose data is in the same rows.
     pub(super) others: BTreeSet<String>,
     /// [`SubjectRoles::joined`], if a column comes from a join.
@@ -41,6 +61,13 @@ pub(super) struct SearchLayout {
     /// The columns whose hashes the scenario accounts for, because it hashes them or takes their values
     /// from an upstream column. A redacted column is not among them.
     pub(super) traced: BTreeSet<String>,
+}
+
+impl SearchLayout {
+    /// The columns whose cells are compared with the subject's identifiers.
+    pub(super) fn compared_columns(&self) -> impl Iterator<Item = &SearchedColumn> {
+        self.columns.iter().chain(&self.former_columns)
+    }
 }
 
 /// The layouts of a quarantine by scenario and stage. Other targets have one, with empty names.
@@ -101,7 +128,11 @@ impl ErasureTarget<'_> {
 }
 
 /// Lists all targets that may hold the subject's data.
-pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<ErasureTarget<'a>> {
+pub(super) fn targets<'a>(
+    roles: &SubjectRoles<'a>,
+    request: &ErasureRequest,
+    options: &RunOptions,
+) -> Vec<ErasureTarget<'a>> {
     let (datasets, own) = (&roles.datasets, roles.datasets_with_own_rows());
     let subject_columns = || {
         datasets
@@ -128,10 +159,7 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
 
     // A column that is computed now may have addresses in its older rows. Other values, such as
     // numbers, could be there by chance.
-    let is_email = roles
-        .identifiers
-        .get(SUBJECT)
-        .is_some_and(|subject| subject.is_email);
+    let is_email = roles.is_email(SUBJECT);
     let is_computed = |((at, _), column): &(ColumnId, &ErasureColumn)| {
         datasets
             .all
@@ -152,6 +180,7 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
         .filter_map(|(id, _)| roles.role(&id).map(|_| id.0))
         .collect();
 
+    let former_lineage = FormerLineage::new(roles, request, options);
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
         let columns = dataset
@@ -162,6 +191,10 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
         layout
             .explained
             .retain(|name| !computed.contains(&(at, name.clone())));
+        // The state of a dataset has the former lineage of the other columns.
+        layout
+            .former_columns
+            .retain(|column| computed.contains(&(at, column.name.clone())));
 
         let kind = if dataset.sink.is_some() {
             ErasureTargetKind::Output
@@ -178,29 +211,30 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
         // Its older rows may have columns that its scenario no longer derives from the subject.
         let reads_subject = !dataset.inputs.is_disjoint(&identifying);
 
-        if reads_subject
+        let is_related = reads_subject
             || !layout.columns.is_empty()
             || !report.problems.is_empty()
-            || !report.notes.is_empty()
-        {
-            let contracts = search_contracts(dataset, &layout);
-            let layouts = SearchLayouts::from([(Default::default(), layout)]);
-            found.push(ErasureTarget {
-                location: dataset.location.clone(),
-                sink: dataset.sink,
-                contracts,
-                includes_outputs: dataset.includes_outputs,
-                is_former_output: false,
-                layouts,
-                report,
-            });
+            || !report.notes.is_empty();
+
+        let mut target = ErasureTarget {
+            location: dataset.location.clone(),
+            sink: dataset.sink,
+            contracts: search_contracts(dataset, &layout),
+            includes_outputs: dataset.includes_outputs,
+            is_former_output: false,
+            layouts: SearchLayouts::from([(Default::default(), layout)]),
+            report,
+        };
+        let was_related = former_lineage.add_to(&mut target, at);
+        if is_related || was_related {
+            found.push(target);
         }
     }
 
     for (pipeline, traced) in &datasets.scenarios {
         add_quarantines(
             &mut found,
-            project,
+            &options.project,
             pipeline,
             &stages(roles, pipeline, traced),
         );
@@ -321,14 +355,20 @@ fn layout<'n>(
             layout.traced.insert(name.clone());
         }
 
-        let (Some(role), Some(form)) = (role(&ids, &column), column.form) else {
+        let Some(form) = column.form.clone() else {
             continue;
         };
+        let role = role(&ids, &column);
 
-        let is_email = roles
-            .identifiers
-            .get(role.identifier)
-            .is_some_and(|identifier| identifier.is_email);
+        // Plain text is searched for the address anyway.
+        let is_subject = role.as_ref().is_some_and(|it| it.identifier == SUBJECT);
+        if is_hashed && !is_subject && roles.is_email(SUBJECT) {
+            let former = SearchedColumn::former(name, SUBJECT, form.clone());
+            layout.former_columns.push(former);
+        }
+        let Some(role) = role else { continue };
+
+        let is_email = roles.is_email(role.identifier);
         let ignores_formatting =
             is_email || column.flow.is_cleaned || !roles.unnormalized.is_disjoint(&ids);
         layout
@@ -407,4 +447,11 @@ fn add_quarantines<'a>(
             }
         }
     }
+}
+
+/// The name that a stored column has in the contract of its sink.
+pub(super) fn current_name<'a>(sink: &'a SinkNode, stored: &'a str) -> &'a str {
+    let mut renames = sink.contract.iter().flat_map(|it| &it.contract.renamed);
+    let rename = renames.find(|it| it.from == stored);
+    rename.map_or(stored, |it| &it.to)
 }

@@ -38,6 +38,11 @@ pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     [project, &pipeline.environment, &pipeline.slug].join("\0")
 }
 
+/// The workspace, the environment and the scenario in a [`writer_id`].
+pub(crate) fn split_writer_id(id: &str) -> Option<[&str; 3]> {
+    Vec::from_iter(id.split('\0')).try_into().ok()
+}
+
 /// The fingerprints of the code of a scenario.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CodeFingerprint {
@@ -248,6 +253,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .get(&column.name)
             .and_then(|masked| masked.upstream),
         schemes: BTreeSet::new(),
+        origins: BTreeSet::new(),
     };
 
     DatasetLayout {
@@ -266,6 +272,7 @@ fn layout(sink: &SinkNode) -> DatasetLayout {
             .collect(),
         hash_key: None,
         rehashed_at: None,
+        replaced_origins: BTreeMap::new(),
     }
 }
 
@@ -518,6 +525,7 @@ impl Datasets {
             known.extend(columns);
         }
         datasets.sources.hash_schemes = current.hash_schemes;
+        datasets.sources.origins = current.origins;
         Ok(datasets)
     }
 
@@ -569,7 +577,7 @@ impl Datasets {
 
         let mut layout = layout_with_keys(sink, keys);
         layout.key.clone_from(&spec.layout.key);
-        self.sources.hash_schemes.add_to(sink, &mut layout);
+        self.sources.add_lineage(sink, &mut layout);
 
         DatasetSpec {
             layout,

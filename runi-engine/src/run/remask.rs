@@ -345,6 +345,7 @@ impl<'a> UnmaskedDataset<'a> {
                 let mut masked = StoredColumn {
                     name: column.name.clone(),
                     former_names: column.former_names.clone(),
+                    origins: column.origins.clone(),
                     ..masked.clone()
                 };
                 // Values that already have the mask stay as they are.

@@ -2,7 +2,7 @@
 
 use super::{OutputState, ScenarioState, StaleReason};
 use crate::error::EngineError;
-use crate::run::datasets::writer_id;
+use crate::run::datasets::{split_writer_id, writer_id};
 use runi_io::ErrorCategory;
 use runi_io::connector::StateTarget;
 use runi_io::dataset::RowIntegrity;
@@ -23,6 +23,15 @@ pub struct DatasetSummary {
     pub has_rows_of_older_code: bool,
     /// The slugs of the other scenarios that have loaded rows into it.
     pub other_writers: Vec<String>,
+}
+
+/// A scenario that has loaded rows into a dataset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DatasetWriter<'a> {
+    pub workspace: &'a str,
+    pub environment: &'a str,
+    /// Its slug at that time.
+    pub scenario: &'a str,
 }
 
 /// Consecutive intervals that were produced by the same code, or that are all missing.
@@ -115,6 +124,19 @@ impl ScenarioState<'_> {
             has_rows_of_older_code,
             other_writers,
         })
+    }
+
+    /// The writers that the datasets of the sinks record, from any workspace or environment.
+    pub fn writers(&self) -> impl Iterator<Item = DatasetWriter<'_>> {
+        let states = self.outputs.iter().flat_map(|it| &it.stored.state);
+        let ids = states.flat_map(|state| state.writers.keys());
+
+        ids.filter_map(|id| split_writer_id(id))
+            .map(|[workspace, environment, scenario]| DatasetWriter {
+                workspace,
+                environment,
+                scenario,
+            })
     }
 
     /// Whether the outputs record their loads. Otherwise, no load does not mean that there are no rows.

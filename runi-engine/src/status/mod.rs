@@ -16,7 +16,7 @@ mod upstream;
 mod versions;
 mod volatility;
 
-pub use datasets::{DatasetSummary, IntervalSpan};
+pub use datasets::{DatasetSummary, DatasetWriter, IntervalSpan};
 pub use history::RunHistory;
 pub(crate) use inputs::{
     InputChange, InputVersions, have_different_keys, key_version, loaded_partitions,

@@ -19,8 +19,8 @@ pub trait ErasureFilter: Send {
     /// Whether [`ErasureFilter::match_rows`] needs this column to decide.
     fn needs(&self, column: &str) -> bool;
 
-    /// Whether a column that no sink writes any more may still identify the subject. Matches in
-    /// such a column are only reported.
+    /// Whether a column may identify the subject in the rows that earlier code has written. Matches
+    /// in such a column are only reported.
     fn suspects(&self, column: &str) -> bool;
 
     /// Classifies each row. A column may be missing, or have its values as strings.
@@ -97,6 +97,9 @@ pub struct ErasureMatches {
     pub old_rows: u64,
     /// The rows that mention the subject, but may describe someone else. They are not erased.
     pub shared_rows: u64,
+    /// Whether earlier versions of a Delta table have such rows.
+    #[serde(skip)]
+    pub has_old_shared_rows: bool,
     /// Whether a path in the Delta log identifies the subject.
     #[serde(skip)]
     pub is_in_paths: bool,
@@ -107,6 +110,7 @@ impl ErasureMatches {
         self.rows += other.rows;
         self.old_rows += other.old_rows;
         self.shared_rows += other.shared_rows;
+        self.has_old_shared_rows |= other.has_old_shared_rows;
         self.is_in_paths |= other.is_in_paths;
     }
 

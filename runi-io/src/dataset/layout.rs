@@ -30,6 +30,10 @@ pub struct DatasetLayout {
     /// column. The older files of a versioned table keep those hashes until a vacuum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehashed_at: Option<DateTime<Utc>>,
+    /// For each column, the [origins](StoredColumn::origins) whose rows were replaced, and when that
+    /// load started. The older files of a versioned table keep those values until a vacuum.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaced_origins: BTreeMap<String, BTreeMap<String, DateTime<Utc>>>,
 }
 
 /// Which mask keys of a run were generated in its `.runi`, rather than provided by a user or a
@@ -66,6 +70,11 @@ pub struct StoredColumn {
     /// `mask`. Use [`StoredColumn::hash_schemes`] to get all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub schemes: BTreeSet<HashScheme>,
+    /// The fields of external sources from which its values are copied or computed, through all
+    /// upstream datasets, each as `Contract.field`. It is the union over all rows, so it includes
+    /// the lineage of earlier code.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub origins: BTreeSet<String>,
 }
 
 /// Identifies a sequence of `hash` and `tokenise` masks together with their
@@ -132,7 +141,7 @@ impl StoredColumn {
 }
 
 /// The outputs of intervals that a full refresh has not replaced yet, if they are more sensitive
-/// than the new ones, or have another [`HashScheme`]. Each has its own file or table, so
+/// than the new ones, or have another [`HashScheme`] or lineage. Each has its own file or table, so
 /// no single commit can delete them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelPendingIntervals {
@@ -421,11 +430,32 @@ impl DatasetLayout {
         })
     }
 
-    /// Sets [`DatasetLayout::rehashed_at`] for a load that started at `time`, and that has replaced
-    /// the `stored` layout with this one.
-    pub(super) fn record_rehash(&mut self, stored: &Self, time: DateTime<Utc>) {
+    /// The [origins](StoredColumn::origins) that `planned` lacks, each after the name of its column.
+    pub(super) fn removed_origins<'a>(&'a self, planned: &Self) -> Vec<(&'a String, &'a String)> {
+        let columns = planned.columns.iter();
+        let kept: HashMap<&String, &BTreeSet<String>> =
+            columns.map(|it| (&it.name, &it.origins)).collect();
+
+        let mut removed = Vec::new();
+        for StoredColumn { name, origins, .. } in &self.columns {
+            let is_kept = |origin: &String| kept.get(name).is_some_and(|it| it.contains(origin));
+            let origins = origins.iter().filter(|origin| !is_kept(origin));
+            removed.extend(origins.map(|origin| (name, origin)));
+        }
+        removed
+    }
+
+    /// Records what earlier versions may still contain, after a load that started at `time` has
+    /// replaced the `stored` layout with this one.
+    pub(super) fn record_replacement(&mut self, stored: &Self, time: DateTime<Utc>) {
         let rehashed_at = stored.has_other_schemes(self).then_some(time);
         self.rehashed_at = stored.rehashed_at.max(rehashed_at);
+
+        self.replaced_origins.clone_from(&stored.replaced_origins);
+        for (column, origin) in stored.removed_origins(self) {
+            let origins = self.replaced_origins.entry(column.clone()).or_default();
+            origins.insert(origin.clone(), time);
+        }
     }
 
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the
@@ -471,6 +501,7 @@ impl DatasetLayout {
                     column.mask_key = column.mask_key.or(stored.mask_key);
                 }
                 column.keep_schemes_of(stored);
+                column.origins.extend(stored.origins.iter().cloned());
             }
         }
 

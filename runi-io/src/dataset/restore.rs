@@ -108,6 +108,11 @@ impl DatasetState {
 
         self.erased_at = self.erased_at.max(newer.erased_at);
 
+        // The files of the undone versions stay until a vacuum.
+        if let Some(time) = newer.last_commit_time() {
+            self.layout.record_replacement(&newer.layout, time);
+        }
+
         // Readers may have seen the commits that are undone.
         self.revision = self.revision.max(newer.revision);
         self.write_order.clone_from(&newer.write_order);
@@ -125,6 +130,11 @@ impl DatasetState {
                 }
             }
         }
+    }
+
+    fn last_commit_time(&self) -> Option<DateTime<Utc>> {
+        let (seconds, nanos) = self.recent_commits.last()?.get_timestamp()?.to_unix();
+        DateTime::from_timestamp(seconds.try_into().ok()?, nanos)
     }
 
     /// Gives a state that a table's `version` has restored a revision above those of all earlier

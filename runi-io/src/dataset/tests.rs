@@ -218,6 +218,7 @@ fn column(name: &str) -> StoredColumn {
         mask_key: None,
         upstream_masks: None,
         schemes: BTreeSet::new(),
+        origins: BTreeSet::new(),
     }
 }
 

@@ -308,11 +308,16 @@ impl Pipeline {
     /// `.runi` of its data directory.
     #[must_use]
     pub fn cluster_state(&self, workspace: &str) -> String {
+        Self::cluster_state_of(workspace, &self.environment, &self.slug)
+    }
+
+    /// [`Pipeline::cluster_state`] for the scenario with this `slug`, which may no longer exist.
+    #[must_use]
+    pub fn cluster_state_of(workspace: &str, environment: &str, slug: &str) -> String {
         format!(
-            "cluster/{}/{}/{}",
+            "cluster/{}/{}/{slug}",
             crate::name::slug(workspace),
-            crate::name::slug(&self.environment),
-            self.slug
+            crate::name::slug(environment)
         )
     }
 

@@ -229,6 +229,17 @@ fn a_local_run_of_undeployed_code_needs_force_and_makes_the_output_stale() {
         .runi(&["run", "--env", "prod"])
         .exits(1)
         .stderr_has(&["E1304"]);
+    // Another environment and another name lead to the same file.
+    space
+        .runi(&["run"])
+        .exits(1)
+        .stderr_has(&["E1304", "`total` in `dev`"]);
+    space.replace("features/total.dsl", "Scenario: total", "Scenario: highest");
+    space
+        .runi(&["run", "--env", "prod"])
+        .exits(1)
+        .stderr_has(&["E1304", "`highest` in `prod`"]);
+    write_query("select max(n) as n from rows");
     assert_eq!(space.text("out/total.csv"), "n\n3\n");
 
     space.runi(&["run", "--env", "prod", "--force"]).exits(0);

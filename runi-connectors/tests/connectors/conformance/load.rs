@@ -44,6 +44,7 @@ impl Fixture {
             mask_key: None,
             upstream_masks: None,
             schemes: BTreeSet::new(),
+            origins: BTreeSet::new(),
         };
         let dataset = DatasetSpec {
             owner: DatasetOwner {

@@ -271,7 +271,7 @@ impl Promotion<'_> {
 
         let spec = |sink| {
             let mut spec = datasets.spec(sink, &keys);
-            sources.hash_schemes.add_to(sink, &mut spec.layout);
+            sources.add_lineage(sink, &mut spec.layout);
             spec
         };
         Ok(self.pipeline.sinks.iter().map(spec).collect())

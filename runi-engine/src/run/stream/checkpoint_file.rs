@@ -163,7 +163,7 @@ impl CheckpointFile {
             let mut planned = layout_with_keys(sink, keys);
             // The run reports the errors of its sources later.
             if let Ok(sources) = load_source_states(pipeline, options) {
-                sources.hash_schemes.add_to(sink, &mut planned);
+                sources.add_lineage(sink, &mut planned);
             }
 
             if options.resolution == Resolution::Strict {

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `reload_pending` | a full refresh, a restore or a truncation | a full refresh includes it |
 //! | `refresh_pending` | a full refresh of one table per interval | its load replaces the whole table |
-//! | `label_pending` | a full refresh of one output per interval | its readers need the earlier labels and hash schemes |
+//! | `label_pending` | a full refresh of one output per interval | its readers need the earlier labels, hash schemes and origins |
 
 use super::{LoadChange, StateUpdate};
 use crate::dataset::baseline::RecordedLoads;
@@ -29,8 +29,11 @@ impl StateUpdate {
         let pending = &mut state.label_pending;
 
         let stored = self.baseline.stored_layout(Some(before), spec);
-        let differs =
-            || stored.has_more_labels(&spec.layout) || stored.has_other_schemes(&spec.layout);
+        let differs = || {
+            stored.has_more_labels(&spec.layout)
+                || stored.has_other_schemes(&spec.layout)
+                || !stored.removed_origins(&spec.layout).is_empty()
+        };
         if is_refresh && differs() {
             pending.layout = pending.layout.merged(&stored);
             for writer in before.writers.values() {
