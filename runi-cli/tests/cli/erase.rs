@@ -1708,10 +1708,31 @@ fn rows_from_before_a_column_became_an_identifier_are_not_deleted() {
 
         shop.erase("Customer.id=40")
             .exits(1)
-            .stdout_has(&["--with Who"]);
+            .stdout_has(&[&format!("from `Customer.{before}`; add `--with Who`")]);
+        let for_joins = [
+            "privacy",
+            "erase",
+            "Customer.id=40",
+            "--with",
+            "Customer",
+            "--yes",
+        ];
+        shop.space.runi(&for_joins).exits(1);
 
         assert_eq!(column(&shop.space, "out/who", "who"), ["40", "8"]);
     }
+}
+
+#[test]
+fn a_removed_reference_still_links_the_stored_rows() {
+    let reference = "@references(who, Customer.id, on_fail=warn)";
+    let shop = Repurposed::new(&format!("int64\n  {reference}"), APPENDED_WHO);
+    shop.load("age - 33", ANN_ROW, &[]);
+
+    shop.space.replace("contracts/who.contract", reference, "");
+    shop.load("age", ZED_ROW, &[]);
+
+    shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
 }
 
 #[test]

@@ -9,11 +9,11 @@ use super::datasets::{ErasureDatasets, MaskChain};
 use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
 use super::stores::{ErasureStore, predates};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn, current_name};
-use crate::labels::{Lookup, output_layouts, source_layouts};
-use crate::lineage::{ColumnId, ColumnOrigins, field_origin, split_origin};
+use crate::labels::{Lookup, output_layouts, source_origins};
+use crate::lineage::{ColumnId, ColumnOrigins, field_origin, referenced_origins, split_origin};
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
-use runi_model::contract::Mask;
+use runi_model::contract::{ForeignKey, Mask};
 use runi_model::ir::SinkNode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,13 @@ pub(super) struct FormerLineage<'a> {
     roles: &'a SubjectRoles<'a>,
     request: &'a ErasureRequest,
     options: &'a RunOptions,
-    /// The origins of the columns that no searched scenario writes.
-    external: BTreeMap<ColumnId, BTreeSet<String>>,
+    /// See [`direct_origins`].
+    direct: BTreeMap<ColumnId, BTreeSet<String>>,
 }
 
 /// An origin that a column has in its stored rows, but not in the current code.
 struct FormerOrigin {
+    name: String,
     /// How its values may relate to the subject.
     roles: Vec<SubjectRole>,
     /// Whether a scenario still reads its field. Otherwise, `roles` is an estimate.
@@ -56,7 +57,7 @@ impl<'a> FormerLineage<'a> {
             roles,
             request,
             options,
-            external: external_origins(&roles.datasets, options),
+            direct: direct_origins(&roles.datasets, options),
         }
     }
 
@@ -121,18 +122,27 @@ impl<'a> FormerLineage<'a> {
             .contract
             .as_ref()
             .map_or(contract, |it| &it.contract.name);
-        if with.contains(contract) || with.contains(described) {
-            return;
-        }
+        // The subject's contract is also named for joins, so it only confirms what may be a rename.
+        let is_confirmed = |origin: &FormerOrigin| {
+            with.contains(described) || !origin.is_known && with.contains(contract)
+        };
 
-        for column in layout.columns.iter_mut().filter(|it| it.name == name) {
+        for column in &mut layout.columns {
+            if column.name != name || column.role.mentioned_by.is_some() {
+                continue;
+            }
+
             let identifier = column.role.identifier;
             let is_email = self.roles.is_email(identifier);
-            if former.iter().any(|it| it.may_mislead(identifier, is_email)) {
-                column
-                    .role
-                    .mentioned_by
-                    .get_or_insert_with(|| described.clone());
+            let mut open = former.iter().filter(|origin| !is_confirmed(origin));
+            if let Some(origin) = open.find(|it| it.may_mislead(identifier, is_email)) {
+                column.role.mentioned_by = Some(described.clone());
+                layout.doubts.push(format!(
+                    "earlier loads filled `{name}` from `{}`; add `--with {described}` if all of \
+                     its values are the same kind of key, or reload this output with \
+                     `--full-refresh`",
+                    origin.name
+                ));
             }
         }
     }
@@ -203,7 +213,7 @@ impl<'a> FormerLineage<'a> {
 
         while let Some(id) = pending.pop() {
             if visited.insert(id.clone()) {
-                origins.extend(self.external.get(&id).into_iter().flatten().cloned());
+                origins.extend(self.direct.get(&id).into_iter().flatten().cloned());
                 let inputs = self.roles.datasets.compiled_inputs.get(&id);
                 pending.extend(inputs.into_iter().flatten().cloned());
             }
@@ -243,6 +253,7 @@ impl<'a> FormerLineage<'a> {
 
         let roles = columns.iter().filter_map(|id| self.roles.role(id));
         FormerOrigin {
+            name: origin.to_owned(),
             roles: roles.cloned().collect(),
             is_known,
         }
@@ -268,28 +279,39 @@ fn add_former_columns(
     }
 }
 
-/// A source that another herd writes passes on the origins in its state.
-fn external_origins(
+/// The origins that columns have apart from their upstream columns in `datasets`. A source that another
+/// herd writes passes on the origins in its state.
+fn direct_origins(
     datasets: &ErasureDatasets<'_>,
     options: &RunOptions,
 ) -> BTreeMap<ColumnId, BTreeSet<String>> {
-    let mut external: BTreeMap<ColumnId, BTreeSet<String>> = BTreeMap::new();
+    let mut direct: BTreeMap<ColumnId, BTreeSet<String>> = BTreeMap::new();
+    let is_source = |(at, _): &&ColumnId| datasets.all.get(*at).is_some_and(|it| it.sink.is_none());
 
-    let all = datasets.all.iter().enumerate();
-    for (at, source) in all.filter(|(_, dataset)| dataset.sink.is_none()) {
-        for contract in &source.contracts {
-            for field in &contract.fields {
-                let origins = external.entry((at, field.name.clone())).or_default();
-                origins.insert(field_origin(contract, &field.name));
+    for (pipeline, traced) in &datasets.scenarios {
+        for (node, source) in pipeline.sources() {
+            let flows = traced.get(node.id.index()).into_iter().flatten();
+            let read = flows.flat_map(|(_, flow)| &flow.origins);
+            let external: Vec<&ColumnId> = read.filter(is_source).collect();
+            if external.is_empty() {
+                continue;
+            }
+
+            let origins = source_origins(pipeline, (node, source), options);
+            for id in external {
+                let of_column = origins.get(&id.1).into_iter().flatten().cloned();
+                direct.entry(id.clone()).or_default().extend(of_column);
             }
         }
+    }
 
-        // The search reports the sources that cannot be read.
-        let layouts = source_layouts(&source.location, options).unwrap_or_default();
-        for column in layouts.into_iter().flat_map(|layout| layout.columns) {
-            let origins = external.entry((at, column.name)).or_default();
-            origins.extend(column.origins);
+    for (at, dataset) in datasets.all.iter().enumerate() {
+        for contract in &dataset.contracts {
+            for ForeignKey { column, .. } in &contract.references {
+                let origins = direct.entry((at, column.clone())).or_default();
+                origins.extend(referenced_origins(contract, column));
+            }
         }
     }
-    external
+    direct
 }

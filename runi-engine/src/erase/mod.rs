@@ -514,6 +514,9 @@ impl Erasure<'_> {
         if target.report.kind != ErasureTargetKind::Source {
             problems.extend(self.describe_shared(target, &found, observations));
         }
+        if found.shared_rows > 0 {
+            problems.extend(target.layouts.values().flat_map(|it| it.doubts.clone()));
+        }
         if target.location.format.is_log()
             && target.report.kind != ErasureTargetKind::Source
             && found.rows > 0

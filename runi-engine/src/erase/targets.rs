@@ -51,6 +51,8 @@ pub(super) struct SearchLayout {
     /// The columns that may have an identifier in the rows of earlier code, once for each identifier.
     /// Other rows can have the same value by chance, so a match is reported, but not deleted.
     pub(super) former_columns: Vec<SearchedColumn>,
+    /// Why some of the `columns` only count as mentions, although the code copies an identifier there.
+    pub(super) doubts: Vec<String>,
     /// The contracts of other people whose data is in the same rows.
     pub(super) others: BTreeSet<String>,
     /// [`SubjectRoles::joined`], if a column comes from a join.

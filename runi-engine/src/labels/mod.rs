@@ -18,7 +18,7 @@ mod stored_rows;
 
 pub(crate) use intervals::unrecorded_files;
 pub(crate) use search::{Lookup, is_denial, needs_state_access};
-pub(crate) use sources::{IncompleteColumn, StoredSources, load_source_states};
+pub(crate) use sources::{IncompleteColumn, StoredSources, load_source_states, source_origins};
 
 use crate::error::EngineError;
 use crate::run::RunOptions;

@@ -3,7 +3,9 @@
 use super::search::{FoundRows, Lookup, LostState, RowSearch};
 use super::stored_rows::{RowsKind, StoredRows};
 use crate::error::EngineError;
-use crate::lineage::{ColumnOrigins, ColumnSchemes, InheritedSchemes, SinkOrigins, field_origin};
+use crate::lineage::{
+    ColumnOrigins, ColumnSchemes, InheritedSchemes, SinkOrigins, field_origin, referenced_origins,
+};
 use crate::run::RunOptions;
 use crate::run::datasets::dataset_spec;
 use runi_io::StorageError;
@@ -114,6 +116,30 @@ pub(crate) fn load_source_states(
     Ok(sources)
 }
 
+/// The origins that a run would get from a source, in any interval. If its state cannot be read, they
+/// are those of its contract.
+pub(crate) fn source_origins(
+    pipeline: &Pipeline,
+    (node, source): (&PipelineNode, &SourceNode),
+    options: &RunOptions,
+) -> ColumnOrigins {
+    let source = &SourceNode {
+        location: source.location.of_all_intervals(),
+        ..source.clone()
+    };
+    let check = SourceCheck {
+        pipeline,
+        node,
+        source,
+        options,
+    };
+
+    if check.is_external() {
+        return check.origins(&[]);
+    }
+    check.origins(&check.find(Lookup::StateOnly).unwrap_or_default())
+}
+
 struct SourceCheck<'a> {
     pipeline: &'a Pipeline,
     node: &'a PipelineNode,
@@ -217,14 +243,15 @@ impl SourceCheck<'_> {
     }
 
     fn origins(&self, found: &[StoredRows]) -> ColumnOrigins {
-        if !self.is_external() {
-            return self.inherit(found, |column| column.origins.clone());
-        }
+        let is_external = self.is_external();
+        let inherited = if is_external { &[] } else { found };
+        let mut origins = self.inherit(inherited, |column| column.origins.clone());
 
-        let mut origins = ColumnOrigins::new();
         if let Some(contract) = self.contract() {
             for Field { name, .. } in &contract.fields {
-                origins.insert(name.clone(), BTreeSet::from([field_origin(contract, name)]));
+                let of_field = origins.entry(name.clone()).or_default();
+                of_field.extend(is_external.then(|| field_origin(contract, name)));
+                of_field.extend(referenced_origins(contract, name));
             }
         }
         origins

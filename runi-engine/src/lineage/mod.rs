@@ -10,6 +10,8 @@ mod origins;
 mod schemes;
 
 pub(crate) use flow::{ColumnId, ValueFlow, ValueFlows, quarantined_columns, trace};
-pub(crate) use origins::{ColumnOrigins, SinkOrigins, field_origin, split_origin, value_inputs};
+pub(crate) use origins::{
+    ColumnOrigins, SinkOrigins, field_origin, referenced_origins, split_origin, value_inputs,
+};
 pub use schemes::ColumnSchemes;
 pub(crate) use schemes::InheritedSchemes;

@@ -18,6 +18,18 @@ pub(crate) fn field_origin(contract: &Contract, field: &str) -> String {
     format!("{}.{field}", contract.name)
 }
 
+/// The fields that a field references. They count as origins, so that the stored rows stay linked to
+/// them after the `@references` is gone.
+pub(crate) fn referenced_origins<'a>(
+    contract: &'a Contract,
+    field: &'a str,
+) -> impl Iterator<Item = String> {
+    let references = contract.references.iter();
+    references
+        .filter(move |reference| reference.column == field)
+        .map(|reference| format!("{}.{}", reference.contract, reference.target))
+}
+
 /// The contract name and the field name of a [`field_origin`].
 pub(crate) fn split_origin(origin: &str) -> (&str, &str) {
     origin.split_once('.').unwrap_or(("", origin))
@@ -64,6 +76,12 @@ impl SinkOrigins {
 
         for column in &mut layout.columns {
             column.origins = columns.get(&column.name).cloned().unwrap_or_default();
+
+            let is_erased = column.mask.as_ref().is_some_and(Mask::erases_value);
+            if let Some(binding) = sink.contract.as_ref().filter(|_| !is_erased) {
+                let referenced = referenced_origins(&binding.contract, &column.name);
+                column.origins.extend(referenced);
+            }
         }
     }
 }

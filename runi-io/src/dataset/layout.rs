@@ -71,8 +71,8 @@ pub struct StoredColumn {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub schemes: BTreeSet<HashScheme>,
     /// The fields of external sources from which its values are copied or computed, through all
-    /// upstream datasets, each as `Contract.field`. It is the union over all rows, so it includes
-    /// the lineage of earlier code.
+    /// upstream datasets, and the fields that it references, each as `Contract.field`. It is the
+    /// union over all rows, so it includes the lineage of earlier code.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub origins: BTreeSet<String>,
 }

@@ -500,3 +500,37 @@ fn an_erasure_removes_the_files_of_killed_runs_and_waits_for_the_disk_of_its_her
         "0 records",
     );
 }
+
+#[test]
+fn the_intervals_of_another_herd_are_no_change_of_lineage() {
+    let scenarios = r#"@herd(team)
+Scenario: load
+  @source(type=csv, path="in/a.csv", contract=Customer) as customers
+  @interval(day)
+  @sink(type=parquet, path="out/keys-${start}.parquet", contract=Key)
+
+@herd(other)
+Scenario: copy
+  @source(type=parquet, path="out/keys-${start}.parquet", contract=Key) as keys
+  @interval(day)
+  @sink(type=delta, path="copies/all", contract=Key, mode=append)
+"#;
+    let space = shop(scenarios, &format!("1,{ANN},30\n2,bob@example.com,40\n"));
+    space.write("contracts/key.contract", "Contract: Key\n  id  int64\n");
+    space.write("herds/other.herd", "name = \"other\"\n");
+    space.replace("herds/team.herd", "[roles]", READERS);
+    let root = space.root();
+    let cluster = start(root);
+    for scenario in ["load", "copy"] {
+        let day = ["--start", "2026-01-01", "--end", "2026-01-01", "--wait"];
+        cluster.text(root, &[&["runs", "trigger", scenario], &day[..]].concat());
+    }
+
+    let erase = ["privacy", "erase", "Key.id=1", "--yes"];
+    let erase = [&erase[..], &["--cluster", "--herd", "other"]].concat();
+    let output = cluster.command(root, &erase).output().unwrap();
+
+    // The report also lists the source, which only its own herd can change.
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(space.table("copies/all").len(), 1, "{report}");
+}
