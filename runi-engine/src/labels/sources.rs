@@ -17,6 +17,7 @@ use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field, PrivacyLabel};
 use runi_model::ir::{
     Pipeline, PipelineNode, SinkNode, SourceColumnMatch, SourceNode, UpstreamSink,
+    is_interval_template,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,6 +78,7 @@ pub(crate) fn load_source_states(
             pipeline,
             node,
             source,
+            datasets: pipeline.dataset_paths(node.id),
             options,
         };
         let mut found = check.find(Lookup::StateOnly)?;
@@ -123,6 +125,10 @@ pub(crate) fn source_origins(
     (node, source): (&PipelineNode, &SourceNode),
     options: &RunOptions,
 ) -> ColumnOrigins {
+    // The state of per-interval outputs is found by their template.
+    let mut datasets = pipeline.dataset_paths(node.id);
+    datasets.extend(Some(source.location.path.clone()).filter(|path| is_interval_template(path)));
+
     let source = &SourceNode {
         location: source.location.of_all_intervals(),
         ..source.clone()
@@ -131,6 +137,7 @@ pub(crate) fn source_origins(
         pipeline,
         node,
         source,
+        datasets,
         options,
     };
 
@@ -144,6 +151,8 @@ struct SourceCheck<'a> {
     pipeline: &'a Pipeline,
     node: &'a PipelineNode,
     source: &'a SourceNode,
+    /// See [`Pipeline::dataset_paths`].
+    datasets: Vec<String>,
     options: &'a RunOptions,
 }
 
@@ -156,7 +165,7 @@ impl SourceCheck<'_> {
 
         let search = RowSearch {
             location,
-            datasets: &self.pipeline.dataset_paths(self.node.id),
+            datasets: &self.datasets,
             sinks: &sinks,
             is_written: !sinks.is_empty() && !self.source.previous,
             is_previous_output: self.source.previous,

@@ -7,6 +7,7 @@ use super::{Cluster, errors};
 use crate::support::Space;
 use runi_api::v1::{Erasure, GetRunRequest, Replay, StartJobRequest, replay::Action};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -507,11 +508,11 @@ fn the_intervals_of_another_herd_are_no_change_of_lineage() {
 Scenario: load
   @source(type=csv, path="in/a.csv", contract=Customer) as customers
   @interval(day)
-  @sink(type=parquet, path="out/keys-${start}.parquet", contract=Key)
+  @sink(type=parquet, path="out/keys-${start}.parquet", contract=Hashed)
 
 @herd(other)
 Scenario: copy
-  @source(type=parquet, path="out/keys-${start}.parquet", contract=Key) as keys
+  @source(type=parquet, path="out/keys-${start}.parquet", contract=Hashed) as keys
   @interval(day)
   @sink(type=delta, path="copies/all", contract=Key, mode=append)
 "#;
@@ -532,5 +533,7 @@ Scenario: copy
 
     // The report also lists the source, which only its own herd can change.
     let report = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(space.table("copies/all").len(), 1, "{report}");
+    let rows = space.table("copies/all");
+    let ids = BTreeSet::from_iter(rows.iter().map(|row| row["id"].as_deref()));
+    assert_eq!(ids, BTreeSet::from([Some("2")]), "{report}");
 }
