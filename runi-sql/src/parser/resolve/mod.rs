@@ -288,6 +288,7 @@ impl Resolver<'_, '_> {
                 select.having = Some(self.expander.expr(template, span, &[("having", &having)])?);
             }
             self.expressions(keys, names)?;
+            self.reject_twin_keys(keys, &select.projection)?;
             for key in keys {
                 self.expand_grouping_sets(key, &select.projection)?;
                 self.number_constant_group(key, &select.projection, &columns);
@@ -366,6 +367,62 @@ impl Resolver<'_, '_> {
         {
             *key = Expr::Value(Value::Number((index + 1).to_string(), false).with_span(name.span));
         }
+    }
+
+    /// Rejects grouping sets whose keys are different output columns with the same expression. The
+    /// planner would merge them into one key, and so set both to null, or neither.
+    fn reject_twin_keys(&self, keys: &[Expr], items: &[SelectItem]) -> Rewritten<()> {
+        let mut members: Vec<&Expr> = Vec::new();
+        let mut has_sets = false;
+        for key in keys {
+            if let Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) = key {
+                members.extend(sets.iter().flatten());
+                has_sets = true;
+            } else {
+                members.push(key);
+            }
+        }
+        if !has_sets {
+            return Ok(());
+        }
+
+        let mut grouped: Vec<(usize, &Expr)> = Vec::new();
+        for key in members {
+            let Some((index, value)) = self.grouped_item(key, items) else {
+                continue;
+            };
+            if grouped.iter().any(|it| it.0 != index && it.1 == value) {
+                let message = "two keys of these grouping sets are aliases of the same expression";
+                let help = "define the aliases in a subquery, and group its rows";
+                return self.expander.reject(key.span(), message.to_owned(), help);
+            }
+            grouped.push((index, value));
+        }
+        Ok(())
+    }
+
+    /// The index and the expression of the select item that a grouping key refers to.
+    fn grouped_item<'i>(&self, key: &Expr, items: &'i [SelectItem]) -> Option<(usize, &'i Expr)> {
+        let is_input = |name: &Ident| {
+            let mut inputs = self.scopes.last().into_iter().flat_map(Scope::columns);
+            inputs.any(|column| *column == name.value)
+        };
+
+        items.iter().enumerate().find_map(|(index, item)| {
+            let (value, alias) = match item {
+                SelectItem::UnnamedExpr(expr) => (expr, None),
+                SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias)),
+                _ => return None,
+            };
+            let is_named = match key {
+                Expr::Value(position) => position.to_string() == (index + 1).to_string(),
+                Expr::Identifier(name) if !is_input(name) => {
+                    alias.is_some_and(|alias| alias.value == name.value)
+                }
+                _ => key == value,
+            };
+            is_named.then_some((index, value))
+        })
     }
 
     /// Replaces the positions in `rollup`, `cube` and `grouping sets`, which the planner takes for constants.
