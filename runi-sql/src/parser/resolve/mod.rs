@@ -7,6 +7,7 @@
 mod asof;
 mod expressions;
 mod fetch;
+mod grouping_sets;
 mod pivot;
 mod row_membership;
 mod scope;
@@ -28,6 +29,7 @@ use datafusion::sql::sqlparser::ast::{
     WildcardAdditionalOptions, With,
 };
 use expressions::Aliases;
+use grouping_sets::{GroupingKeys, flatten_tuples};
 use scope::{Scope, respell};
 use std::collections::HashMap;
 
@@ -252,6 +254,7 @@ impl Resolver<'_, '_> {
         }
         select.flavor = SelectFlavor::Standard;
 
+        flatten_tuples(&mut select.group_by);
         self.expand_stars(select)?;
         if let Some(scope) = self.scopes.last() {
             select_list::add_implicit_names(select, order, scope);
@@ -259,11 +262,16 @@ impl Resolver<'_, '_> {
 
         let mut columns = Vec::new();
         let mut aliases = Vec::new();
+        let mut grouping_keys = GroupingKeys::of(&select.group_by);
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
                 self.unnest_sets(expr)?;
             }
-            columns.extend(self.select_item(item, &aliases)?);
+
+            let names = self.select_item(item, &aliases)?;
+            self.separate_grouping_key(&mut grouping_keys, item, &names, columns.len())?;
+            columns.extend(names);
+
             if let SelectItem::ExprWithAlias { expr, alias } = item {
                 aliases.push((alias.value.clone(), &*expr));
             }
@@ -288,7 +296,6 @@ impl Resolver<'_, '_> {
                 select.having = Some(self.expander.expr(template, span, &[("having", &having)])?);
             }
             self.expressions(keys, names)?;
-            self.reject_twin_keys(keys, &select.projection)?;
             for key in keys {
                 self.expand_grouping_sets(key, &select.projection)?;
                 self.number_constant_group(key, &select.projection, &columns);
@@ -367,62 +374,6 @@ impl Resolver<'_, '_> {
         {
             *key = Expr::Value(Value::Number((index + 1).to_string(), false).with_span(name.span));
         }
-    }
-
-    /// Rejects grouping sets whose keys are different output columns with the same expression. The
-    /// planner would merge them into one key, and so set both to null, or neither.
-    fn reject_twin_keys(&self, keys: &[Expr], items: &[SelectItem]) -> Rewritten<()> {
-        let mut members: Vec<&Expr> = Vec::new();
-        let mut has_sets = false;
-        for key in keys {
-            if let Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) = key {
-                members.extend(sets.iter().flatten());
-                has_sets = true;
-            } else {
-                members.push(key);
-            }
-        }
-        if !has_sets {
-            return Ok(());
-        }
-
-        let mut grouped: Vec<(usize, &Expr)> = Vec::new();
-        for key in members {
-            let Some((index, value)) = self.grouped_item(key, items) else {
-                continue;
-            };
-            if grouped.iter().any(|it| it.0 != index && it.1 == value) {
-                let message = "two keys of these grouping sets are aliases of the same expression";
-                let help = "define the aliases in a subquery, and group its rows";
-                return self.expander.reject(key.span(), message.to_owned(), help);
-            }
-            grouped.push((index, value));
-        }
-        Ok(())
-    }
-
-    /// The index and the expression of the select item that a grouping key refers to.
-    fn grouped_item<'i>(&self, key: &Expr, items: &'i [SelectItem]) -> Option<(usize, &'i Expr)> {
-        let is_input = |name: &Ident| {
-            let mut inputs = self.scopes.last().into_iter().flat_map(Scope::columns);
-            inputs.any(|column| *column == name.value)
-        };
-
-        items.iter().enumerate().find_map(|(index, item)| {
-            let (value, alias) = match item {
-                SelectItem::UnnamedExpr(expr) => (expr, None),
-                SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias)),
-                _ => return None,
-            };
-            let is_named = match key {
-                Expr::Value(position) => position.to_string() == (index + 1).to_string(),
-                Expr::Identifier(name) if !is_input(name) => {
-                    alias.is_some_and(|alias| alias.value == name.value)
-                }
-                _ => key == value,
-            };
-            is_named.then_some((index, value))
-        })
     }
 
     /// Replaces the positions in `rollup`, `cube` and `grouping sets`, which the planner takes for constants.
