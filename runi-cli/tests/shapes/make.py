@@ -172,10 +172,20 @@ book.save("headers.xlsx")
 
 book = openpyxl.Workbook()
 book.active.append(["amount", "day"])
-for format_code in ["G/標準", "G/通用格式", "[Red]G/표준"]:
+GENERAL_FORMATS = ["G/標準", "G/通用格式", "[Red]G/표준"]
+for format_code in GENERAL_FORMATS:
     book.active.append([46085.5, date(2026, 3, 4)])
     book.active.cell(book.active.max_row, 1).number_format = format_code
 book.save("general.xlsx")
+
+book = xlwt.Workbook()
+sheet = book.add_sheet("Amounts")
+sheet.write(0, 0, "amount")
+sheet.write(0, 1, "day")
+for r, format_code in enumerate(GENERAL_FORMATS, 1):
+    sheet.write(r, 0, 46085.5, xlwt.easyxf(num_format_str=format_code))
+    sheet.write(r, 1, date(2026, 3, 4), xlwt.easyxf(num_format_str="DD.MM.YYYY"))
+book.save("general.xls")
 
 
 class CalculatedString(xlwt.Cell.FormulaCell):

@@ -14,6 +14,7 @@
 
 mod common;
 mod detect;
+mod general_format;
 mod ods;
 mod selection;
 mod table;

@@ -1,15 +1,14 @@
 //! Opens a workbook by its content, and reads the cells of a sheet row by row.
 
 use super::value::{NO_VALUE, SheetValue, TRUNCATED};
-use super::{LONG_ROW, MAX_ROW, WorkbookError, ods};
+use super::{LONG_ROW, MAX_ROW, WorkbookError, general_format, ods};
 use bytes::Bytes;
 use calamine::{
-    Data, Dimensions, Reader, SheetType, SheetVisible, Style, Xls, XlsError, XlsOptions, Xlsx,
-    XlsxError,
+    Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError,
 };
 use memchr::memmem;
 use runi_model::ir::SHEET_COLUMNS;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io::{Cursor, Read};
 use zip::ZipArchive;
 
@@ -96,6 +95,10 @@ impl Workbook {
 
     /// The container of `.xls`, and of an encrypted `.xlsx`.
     fn open_compound(bytes: Bytes) -> Result<Self, WorkbookError> {
+        // calamine reports a file that cannot be read.
+        let normalized = general_format::normalized_xls(&bytes).ok().flatten();
+        let bytes = normalized.unwrap_or(bytes);
+
         let mut options = XlsOptions::default();
         options.max_cells = 10_000_000;
         match Xls::new_with_options(Cursor::new(bytes.clone()), options) {
@@ -335,7 +338,8 @@ fn xlsx_cells(
         Vec::new()
     };
     let areas = MergedAreas::new(areas);
-    let general = localized_general_cells(workbook, name).map_err(|_| WorkbookError::Damaged)?;
+    let general =
+        general_format::xlsx_positions(workbook, name).map_err(|_| WorkbookError::Damaged)?;
     let mut cells = workbook
         .worksheet_cells_reader(name)
         .map_err(|_| WorkbookError::Damaged)?;
@@ -366,35 +370,6 @@ fn xlsx_cells(
     }
 
     Ok(true)
-}
-
-/// The positions of the cells whose format is "General" under its Chinese, Japanese or Korean name,
-/// such as `G/標準`. calamine takes that `G` for the era of a date.
-fn localized_general_cells(
-    workbook: &mut Xlsx<Cursor<Bytes>>,
-    name: &str,
-) -> Result<HashSet<(u32, u32)>, XlsxError> {
-    let is_general = |style: &Style| {
-        // Like calamine, this goes by the section for positive numbers.
-        let format = style.number_format.as_ref();
-        let section = format.and_then(|it| it.format_code.split(';').next());
-        let names = ["G/標準", "G/通用格式", "G/표준"];
-        section.is_some_and(|section| names.iter().any(|name| section.contains(name)))
-    };
-
-    let mut cells = workbook.worksheet_cells_reader(name)?;
-    let styles: Vec<bool> = cells.styles().iter().map(is_general).collect();
-    let mut positions = HashSet::new();
-    if !styles.contains(&true) {
-        return Ok(positions);
-    }
-
-    while let Some((cell, style)) = cells.next_cell_with_style_id()? {
-        if styles.get(style) == Some(&true) {
-            positions.insert(cell.get_position());
-        }
-    }
-    Ok(positions)
 }
 
 /// Whether the cached string of a formula fills its record, with one or two bytes per character.

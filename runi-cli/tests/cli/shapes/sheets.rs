@@ -108,15 +108,12 @@ fn dates_are_read_as_users_type_them_but_never_guessed() {
 
 #[test]
 fn the_general_format_is_no_date_in_any_language() {
-    let name = "general.xlsx";
-    let space = copy(
-        name,
-        file(name),
-        "type=spreadsheet",
-        "amount string; day string",
-    );
+    for name in ["general.xlsx", "general.xls"] {
+        let fields = "amount string; day string";
+        let space = copy(name, file(name), "type=spreadsheet", fields);
 
-    assert_eq!(run(&space), ("46085.5,2026-03-04\n".repeat(3), Vec::new()));
+        assert_eq!(run(&space), ("46085.5,2026-03-04\n".repeat(3), Vec::new()));
+    }
 }
 
 #[test]
