@@ -6,16 +6,27 @@ use runi_model::zone::Zone;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
-use std::sync::LazyLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// The date that is this many days before yesterday.
+/// The date that is this many days before yesterday. Yesterday does not change during a test.
 pub fn day(before: u16) -> String {
-    static YESTERDAY: LazyLock<Interval> = LazyLock::new(|| {
-        let now = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed();
-        IntervalUnit::Day.last_complete(now, Zone::default())
-    });
-    YESTERDAY.earlier_by(before).to_string()
+    thread_local! {
+        static YESTERDAY: Interval = IntervalUnit::Day.last_complete(safe_now(), Zone::default());
+    }
+    YESTERDAY.with(|yesterday| yesterday.earlier_by(before).to_string())
+}
+
+/// The Unix time, after waiting for midnight if a test that starts now could run past it.
+fn safe_now() -> i64 {
+    const DAY_SECONDS: u64 = 86_400;
+    const TEST_SECONDS: u64 = 300;
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+
+    let until_midnight = DAY_SECONDS - now() % DAY_SECONDS;
+    if until_midnight < TEST_SECONDS {
+        std::thread::sleep(Duration::from_secs(until_midnight));
+    }
+    now().cast_signed()
 }
 
 /// The daily chain `load` → `clean` → `daily`, and `report`, which has no intervals. Of the last three
