@@ -1643,6 +1643,8 @@ const ANN_ROW: &str = "7,ann@example.com,40,";
 const ZED_ROW: &str = "8,zed@example.com,50,";
 const OVERWRITTEN_WHO: &str = r#"@sink(type=delta, path="out/who", contract=Who)"#;
 const VACUUM_WHO: [&str; 6] = ["table", "vacuum", "out/who", "--keep", "0s", "--yes"];
+const READABLE_EMAIL: &str = "string  @pii(email) @access(support)";
+const COMPUTED_WHO: &str = "earlier loads computed `who` from `Customer.";
 const IN_WHO: &str = "the person may be in the column `who`";
 
 #[test]
@@ -1720,6 +1722,146 @@ fn rows_from_before_a_column_became_an_identifier_are_not_deleted() {
         shop.space.runi(&for_joins).exits(1);
 
         assert_eq!(column(&shop.space, "out/who", "who"), ["40", "8"]);
+    }
+}
+
+#[test]
+fn rows_from_before_a_computed_column_became_a_key_are_not_deleted() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.load("id + 2", ANN_ROW, &[]);
+    shop.load("id", ZED_ROW, &[]);
+
+    // Ann's row has the value 9.
+    for subject in ["Customer.id=7", "Customer.id=9"] {
+        shop.erase(subject).exits(1).stdout_has(&[COMPUTED_WHO]);
+    }
+    assert_eq!(column(&shop.space, "out/who", "who").len(), 2);
+}
+
+#[test]
+fn a_computed_key_can_be_confirmed() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("abs(id)", "id");
+    shop.erase("Customer.id=7").exits(1);
+
+    let confirmed = [
+        "privacy",
+        "erase",
+        "Customer.id=7",
+        "--with",
+        "Who",
+        "--yes",
+    ];
+    shop.space.runi(&confirmed).exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
+}
+
+#[test]
+fn values_that_were_computed_from_the_subject_are_reported_until_reload_and_vacuum() {
+    for after in ["lower(email)", "cast(age as string)"] {
+        let shop = Repurposed::new(READABLE_EMAIL, APPENDED_WHO);
+        shop.change("md5(email)", after);
+
+        shop.erase(ANN).exits(1).stdout_has(&[COMPUTED_WHO]);
+
+        shop.load(after, ZED_ROW, &["--full-refresh", "--yes"]);
+        shop.erase(ANN)
+            .exits(1)
+            .stdout_has(&["runi table vacuum out/who --keep 0s"]);
+
+        shop.space.runi(&VACUUM_WHO).exits(0);
+        shop.erase(ANN).exits(0);
+    }
+}
+
+#[test]
+fn a_downstream_table_inherits_that_its_values_were_computed() {
+    let scenarios = r#"@sink(type=csv, path="out/who.csv", contract=Who)
+
+Scenario: Copy
+  @source(type=csv, path="out/who.csv", contract=Who) as copied
+  @sink(type=sqlite, path="shop.db", table=copied, contract=Copied, mode=append)"#;
+    let shop = Repurposed::new("int64", scenarios);
+    shop.change("id + 2", "id");
+
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&[COMPUTED_WHO]);
+}
+
+#[test]
+fn normalizing_an_address_is_not_a_change_of_lineage() {
+    let shop = Repurposed::new(READABLE_EMAIL, APPENDED_WHO);
+    shop.change("lower(trim(email))", "email");
+
+    shop.erase(ANN).exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "who"), ["zed@example.com"]);
+}
+
+#[test]
+fn a_computed_value_is_deleted_with_a_row_that_has_the_key() {
+    let shop = Repurposed::new(&format!("{READABLE_EMAIL}\n  id  int64"), APPENDED_WHO);
+    shop.change("id, md5(email)", "id, email");
+
+    shop.erase("Customer.id=7").exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "id"), ["8"]);
+}
+
+#[test]
+fn computed_values_in_rows_from_before_the_key_are_reported() {
+    let with_key = format!("{READABLE_EMAIL}\n  id  int64");
+    let without_key = (READABLE_EMAIL, "md5(email)");
+    let null_key = (with_key.as_str(), "cast(null as bigint) as id, md5(email)");
+
+    for ((rules, before), after, flags) in [
+        (without_key, "id, email", &[][..]),
+        (without_key, "id, md5(email)", &[][..]),
+        (without_key, "id, email", &["--adopt"][..]),
+        (null_key, "id, md5(email)", &[][..]),
+    ] {
+        let shop = Repurposed::new(rules, APPENDED_WHO);
+        shop.load(before, ANN_ROW, &[]);
+        shop.space
+            .replace("contracts/who.contract", rules, &with_key);
+        shop.load(after, ZED_ROW, flags);
+
+        shop.erase("Customer.id=7")
+            .exits(1)
+            .stdout_has(&[COMPUTED_WHO]);
+    }
+}
+
+#[test]
+fn a_digest_of_an_address_cannot_be_confirmed() {
+    let shop = Repurposed::new(READABLE_EMAIL, APPENDED_WHO);
+    shop.change("md5(email)", "email");
+
+    let confirmed = ["privacy", "erase", ANN, "--with", "Who", "--yes"];
+    shop.space.runi(&confirmed).exits(1);
+}
+
+#[test]
+fn lineage_follows_a_reader_that_renames_a_column_or_reads_it_by_position() {
+    let rename = "@renamed_from(who, to=buyer, until=2999-01-01)";
+    for (options, tag) in [("", rename), (", header=false", "")] {
+        let scenarios = format!(
+            r#"@sink(type=csv, path="out/who.csv", contract=Who{options})
+
+Scenario: Copy
+  @source(type=csv, path="out/who.csv", contract=Buyer{options}) as buyers
+  @sink(type=delta, path="out/buyers", mode=append)"#
+        );
+        let shop = Repurposed::new("int64", &scenarios);
+        let contract = format!("Contract: Buyer\n  {tag}\n  buyer  int64\n");
+        shop.space.write("contracts/buyer.contract", contract);
+        shop.change("id", "id");
+
+        shop.erase("Customer.id=7").exits(0);
+
+        assert_eq!(column(&shop.space, "out/buyers", "buyer"), ["8"]);
     }
 }
 

@@ -1,11 +1,14 @@
 //! The sources and outputs of a workspace, with their column lineage.
 
-use crate::lineage::{ColumnId, ValueFlow, ValueFlows, trace, value_inputs};
+use crate::lineage::{ColumnId, Derivation, SourceColumns, ValueFlow, ValueFlows, trace};
 use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::glob::{matcher, parents};
-use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkColumn, SinkNode, SourceNode};
+use runi_model::ir::{
+    DataLocation, Pipeline, PipelineNode, RowRoute, SinkColumn, SinkNode, SourceColumnMatch,
+    SourceNode,
+};
 use runi_model::location_pattern::LocationPattern;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,9 +86,11 @@ pub(super) struct ErasureDatasets<'a> {
     pub(super) all: Vec<ErasureDataset<'a>>,
     /// Each scenario with the columns of its nodes.
     pub(super) scenarios: Vec<(&'a Pipeline, Vec<ValueFlows>)>,
-    /// The direct upstream columns of each output column, as a run records them in its state. Unlike
-    /// a [`ValueFlow`], they include the conditions of assignments.
-    pub(super) compiled_inputs: BTreeMap<ColumnId, BTreeSet<ColumnId>>,
+    /// The direct upstream columns of each output column. Unlike an [`ErasureColumn`], it keeps the
+    /// derivations of several writers apart, as their runs do.
+    pub(super) upstream: BTreeMap<ColumnId, BTreeSet<(ColumnId, Derivation)>>,
+    /// The output columns that one of their writers does not fill from any column.
+    pub(super) without_upstream: BTreeSet<ColumnId>,
 }
 
 impl<'a> ErasureDatasets<'a> {
@@ -95,7 +100,8 @@ impl<'a> ErasureDatasets<'a> {
         let mut found = Self {
             all: Vec::new(),
             scenarios: Vec::new(),
-            compiled_inputs: BTreeMap::new(),
+            upstream: BTreeMap::new(),
+            without_upstream: BTreeSet::new(),
         };
         for pipeline in pipelines {
             found.add_scenario(pipeline, options);
@@ -115,46 +121,71 @@ impl<'a> ErasureDatasets<'a> {
 
         // The earlier rows of a sink that is read with `type=previous` came from the other sources.
         let mut inputs = BTreeSet::new();
-        let mut traced = trace(pipeline, &mut |source| {
+        let mut traced = trace(pipeline, &mut |node, source| {
             if source.previous {
-                return Vec::new();
+                return SourceColumns::new();
             }
             let read = self.add_source(source, options);
             inputs.extend(&read);
-            read
+            self.source_columns(node, source, &read)
         });
         for sink in &snapshots {
             self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
         }
 
         if !snapshots.is_empty() {
-            traced = trace(pipeline, &mut |source| self.read_by(source));
+            traced = trace(pipeline, &mut |node, source| {
+                self.source_columns(node, source, &self.read_by(source))
+            });
         }
         for sink in others {
             self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
         }
-        self.add_compiled_inputs(pipeline, &traced);
+        self.add_upstream(pipeline, &traced);
         self.scenarios.push((pipeline, traced));
     }
 
-    fn add_compiled_inputs(&mut self, pipeline: &Pipeline, traced: &[ValueFlows]) {
-        let sources: BTreeMap<&str, &ValueFlows> = (pipeline.sources())
-            .filter_map(|(node, _)| Some((node.name.as_str(), traced.get(node.id.index())?)))
-            .collect();
+    /// The columns that a source reads from the datasets with the indexes `read`.
+    fn source_columns(
+        &self,
+        node: &PipelineNode,
+        source: &SourceNode,
+        read: &[usize],
+    ) -> SourceColumns {
+        let mut columns = SourceColumns::new();
+        for &at in read {
+            let sink = self.all.get(at).and_then(|dataset| dataset.sink);
+            let mut matched = sink
+                .map(|it| written_columns(it, source))
+                .unwrap_or_default();
 
-        for lineage in &pipeline.lineage {
-            let sink = pipeline.sinks.iter().find(|it| it.name == lineage.sink);
-            let Some(at) = sink.and_then(|sink| self.written_by(sink)) else {
+            for field in node.schema.names() {
+                let names = matched.remove(field).unwrap_or_else(|| vec![field]);
+                let ids = names.into_iter().map(|name| (at, name.to_owned()));
+                columns.entry(field.to_owned()).or_default().extend(ids);
+            }
+        }
+        columns
+    }
+
+    fn add_upstream(&mut self, pipeline: &Pipeline, traced: &[ValueFlows]) {
+        for sink in &pipeline.sinks {
+            let (Some(at), Some(flows)) = (self.written_by(sink), traced.get(sink.input.index()))
+            else {
                 continue;
             };
 
-            for column in &lineage.columns {
-                let flows = value_inputs(column)
-                    .filter_map(|input| sources.get(input.view.as_str())?.get(&input.column));
-                self.compiled_inputs
-                    .entry((at, column.column.clone()))
-                    .or_default()
-                    .extend(flows.flat_map(|flow| &flow.origins).cloned());
+            for column in &sink.columns {
+                let id = (at, column.name.clone());
+                let Some(flow) = written_flow(flows, column).filter(|it| !it.origins.is_empty())
+                else {
+                    self.without_upstream.insert(id);
+                    continue;
+                };
+
+                let inputs = flow.origins.iter().cloned();
+                let edges = inputs.map(|input| (input, Derivation::of(flow)));
+                self.upstream.entry(id).or_default().extend(edges);
             }
         }
     }
@@ -352,9 +383,7 @@ impl<'a> ErasureDatasets<'a> {
         inputs: &BTreeSet<usize>,
     ) {
         let column = |column: &SinkColumn| {
-            let flow = flows
-                .and_then(|flows| flows.get(&column.name))
-                .filter(|_| !column.mask.as_ref().is_some_and(Mask::erases_value));
+            let flow = flows.and_then(|flows| written_flow(flows, column));
             let ErasureColumn { flow, form } = self.resolve(&flow.cloned().unwrap_or_default());
             (
                 column.name.clone(),
@@ -388,6 +417,36 @@ impl<'a> ErasureDatasets<'a> {
                 .filter(|form| Some(form) == new.form.as_ref());
         }
     }
+}
+
+/// The columns of a sink that each field of a reader's contract gets, by name, by former name or by
+/// position. Empty if that is unknown.
+fn written_columns<'a>(
+    sink: &'a SinkNode,
+    reader: &'a SourceNode,
+) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut by_field: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let matching = SourceColumnMatch::of(
+        sink.location.record_format(),
+        reader.location.record_format(),
+    );
+
+    if let Some(binding) = &reader.contract
+        && !matches!(matching, SourceColumnMatch::Unknown)
+    {
+        for (position, column) in sink.columns.iter().enumerate() {
+            for field in matching.fields(&column.name, Some(position), &binding.contract) {
+                by_field.entry(&field.name).or_default().push(&column.name);
+            }
+        }
+    }
+    by_field
+}
+
+/// The flow of a sink's column, unless its mask leaves nothing of the value.
+fn written_flow<'f>(flows: &'f ValueFlows, column: &SinkColumn) -> Option<&'f ValueFlow> {
+    let is_erased = column.mask.as_ref().is_some_and(Mask::erases_value);
+    flows.get(&column.name).filter(|_| !is_erased)
 }
 
 fn apply_mask(

@@ -10,28 +10,37 @@ use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
 use super::stores::{ErasureStore, predates};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn, current_name};
 use crate::labels::{Lookup, output_layouts, source_origins};
-use crate::lineage::{ColumnId, ColumnOrigins, field_origin, referenced_origins, split_origin};
+use crate::lineage::{ColumnId, ColumnOrigins, Derivation, Origin};
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
 use runi_model::contract::{ForeignKey, Mask};
 use runi_model::ir::SinkNode;
+use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct FormerLineage<'a> {
     roles: &'a SubjectRoles<'a>,
+    /// The columns whose values come from the subject's identifiers or sensitive fields.
+    revealing: &'a BTreeSet<ColumnId>,
     request: &'a ErasureRequest,
     options: &'a RunOptions,
     /// See [`direct_origins`].
-    direct: BTreeMap<ColumnId, BTreeSet<String>>,
+    direct: BTreeMap<ColumnId, BTreeSet<Origin>>,
 }
 
 /// An origin that a column has in its stored rows, but not in the current code.
 struct FormerOrigin {
+    /// `Contract.field`.
     name: String,
-    /// How its values may relate to the subject.
+    derivation: Derivation,
+    /// How the values of its field may relate to the subject.
     roles: Vec<SubjectRole>,
+    /// Whether its field is an identifier or a sensitive field of the subject.
+    is_revealing: bool,
     /// Whether a scenario still reads its field. Otherwise, `roles` is an estimate.
     is_known: bool,
+    /// See [`Origin::none`].
+    is_none: bool,
 }
 
 impl FormerOrigin {
@@ -39,30 +48,53 @@ impl FormerOrigin {
     /// address cannot match by chance, but it can be that of a referrer.
     fn may_mislead(&self, identifier: usize, is_email: bool) -> bool {
         let is_own = self.roles.contains(&own_role(identifier));
-        if is_email {
+        if self.is_none {
+            false
+        } else if is_email {
             !is_own && self.roles.iter().any(|it| it.identifier == identifier)
         } else {
-            !is_own || !self.is_known
+            !is_own || !self.is_known || self.derivation != Derivation::Copied
         }
+    }
+
+    /// Whether a search for the subject's identifiers finds the subject's rows by its values.
+    fn identifies_rows(&self) -> bool {
+        self.derivation == Derivation::Copied
+            && self.roles.iter().any(|role| role.mentioned_by.is_none())
+    }
+
+    /// Whether its values may reveal the subject in rows that no search finds. It follows the rules for
+    /// the current code: numeric totals identify no one, and a value that is computed from a single
+    /// row is deleted with that row.
+    fn may_remain(&self, is_numeric: bool, are_rows_identified: bool) -> bool {
+        self.is_revealing
+            && match self.derivation {
+                Derivation::Copied => false,
+                Derivation::Computed => !are_rows_identified,
+                Derivation::Aggregated => !is_numeric,
+            }
     }
 }
 
 impl<'a> FormerLineage<'a> {
     pub(super) fn new(
         roles: &'a SubjectRoles<'a>,
+        revealing: &'a BTreeSet<ColumnId>,
         request: &'a ErasureRequest,
         options: &'a RunOptions,
     ) -> Self {
         Self {
             roles,
+            revealing,
             request,
             options,
             direct: direct_origins(&roles.datasets, options),
         }
     }
 
-    /// Adds the [`SearchLayout::former_columns`] of the dataset with the index `at` to its target.
-    /// Returns whether it may have the subject's identifiers from earlier code.
+    /// Adds the [`SearchLayout::former_columns`] of the dataset with the index `at` to its target, and
+    /// reports the values that cannot be searched. Returns whether it may have the subject's data from
+    /// earlier code.
     pub(super) fn add_to(&self, target: &mut ErasureTarget<'_>, at: usize) -> bool {
         let Some(sink) = target.sink else {
             return false;
@@ -76,9 +108,12 @@ impl<'a> FormerLineage<'a> {
             return false;
         };
 
+        // Otherwise, the computed values of the current code are reported already.
+        let has_owners = layout.columns.iter().any(is_owner);
+
         let mut has_identifiers = false;
         for column in stored.iter().flat_map(|layout| &layout.columns) {
-            let former = self.former_origins((at, column.name.clone()), &column.origins);
+            let former = self.former_origins_of(at, column);
             self.demote_if_misleading(layout, sink, &column.name, &former);
 
             let identifiers = self.identifiers(&former, is_sensitive(column));
@@ -105,7 +140,112 @@ impl<'a> FormerLineage<'a> {
             add_former_columns(layout, name, &identifiers, &form);
             has_identifiers |= !identifiers.is_empty();
         }
-        has_identifiers
+
+        let mut problems = self.describe_computed(layout, sink, at, &stored, has_owners);
+        problems.extend(self.describe_replaced(&target.report.path, sink, at, &replaced));
+        let has_computed = !problems.is_empty();
+        target.report.problems.extend(problems);
+
+        has_identifiers || has_computed
+    }
+
+    /// Reports the columns with values that were computed from the subject's data, as by `md5(email)`,
+    /// in rows that cannot be found. `has_owners` is whether the current code identifies its rows.
+    fn describe_computed(
+        &self,
+        search: &SearchLayout,
+        sink: &SinkNode,
+        at: usize,
+        stored: &[DatasetLayout],
+        has_owners: bool,
+    ) -> BTreeSet<String> {
+        let mut problems = BTreeSet::new();
+        for DatasetLayout { columns, .. } in stored {
+            let is_key = |column: &StoredColumn| self.identifies_all_rows(search, sink, at, column);
+            let are_rows_identified = columns.iter().any(is_key);
+
+            for column in columns {
+                let mut origins = self.former_origins_of(at, column);
+                if has_owners && !are_rows_identified {
+                    let all = Origin::of_stored(column).into_iter();
+                    let computed = all.filter(|it| it.derivation == Derivation::Computed);
+                    origins.extend(computed.map(|it| self.resolve(&self.after_rename(&it))));
+                }
+
+                let mut remaining = origins
+                    .iter()
+                    .filter(|it| it.may_remain(column.ty.is_numeric(), are_rows_identified));
+                problems.extend(remaining.next().map(|origin| {
+                    format!(
+                        "earlier loads computed `{}` from `{}`, so Runi cannot find the person's \
+                         values in it; remove the person from the sources, and reload this output \
+                         with `--full-refresh`",
+                        column.name, origin.name
+                    )
+                }));
+            }
+        }
+        problems
+    }
+
+    /// Whether a search of this column finds the subject's rows, whichever code has written them.
+    fn identifies_all_rows(
+        &self,
+        search: &SearchLayout,
+        sink: &SinkNode,
+        at: usize,
+        column: &StoredColumn,
+    ) -> bool {
+        let mut owners = search.columns.iter().filter(|it| is_owner(it));
+        let Some(searched) = owners.find(|it| it.name == column.name) else {
+            return false;
+        };
+
+        // An address needs no confirmation, so `--with` says nothing about values computed from it.
+        let is_key = !self.roles.is_email(searched.role.identifier);
+        let is_equivalent = |origin: &FormerOrigin| {
+            let is_confirmed = is_key && !origin.is_none && self.is_confirmed(sink, origin);
+            is_confirmed || origin.identifies_rows()
+        };
+        self.former_origins_of(at, column).iter().all(is_equivalent)
+    }
+
+    /// Like [`Self::describe_computed`], for old versions. The state does not say which columns they have.
+    fn describe_replaced(
+        &self,
+        path: &str,
+        sink: &SinkNode,
+        at: usize,
+        replaced: &ColumnOrigins,
+    ) -> Vec<String> {
+        let describe = |(name, origins): (&String, &BTreeSet<Origin>)| {
+            let (mut columns, current) = (sink.columns.iter(), current_name(sink, name));
+            let is_numeric = columns.any(|it| it.name == current && it.ty.is_numeric());
+
+            let former = self.former_origins((at, name.clone()), origins);
+            let origin = former.iter().find(|it| it.may_remain(is_numeric, false))?;
+            Some(format!(
+                "earlier versions computed `{name}` from `{}`, so Runi cannot find the person's \
+                 values in them; `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                origin.name,
+                shell_word(path)
+            ))
+        };
+        replaced.iter().filter_map(describe).collect()
+    }
+
+    /// The contract by which `--with` names an output.
+    fn described<'s>(&'s self, sink: &'s SinkNode) -> &'s String {
+        let own = sink.contract.as_ref().map(|it| &it.contract.name);
+        own.unwrap_or(&self.request.contract)
+    }
+
+    /// Whether the request declares that a former origin has the same keys as the current one.
+    fn is_confirmed(&self, sink: &SinkNode, origin: &FormerOrigin) -> bool {
+        let ErasureRequest { contract, with, .. } = self.request;
+
+        // The subject's contract is also named for joins, so it only confirms what may be a rename.
+        with.contains(self.described(sink)) || !origin.is_known && with.contains(contract)
     }
 
     /// Turns a searched column into a mere mention if it used to contain something else, so that a
@@ -117,15 +257,7 @@ impl<'a> FormerLineage<'a> {
         name: &str,
         former: &[FormerOrigin],
     ) {
-        let ErasureRequest { contract, with, .. } = self.request;
-        let described = sink
-            .contract
-            .as_ref()
-            .map_or(contract, |it| &it.contract.name);
-        // The subject's contract is also named for joins, so it only confirms what may be a rename.
-        let is_confirmed = |origin: &FormerOrigin| {
-            with.contains(described) || !origin.is_known && with.contains(contract)
-        };
+        let described = self.described(sink);
 
         for column in &mut layout.columns {
             if column.name != name || column.role.mentioned_by.is_some() {
@@ -134,11 +266,17 @@ impl<'a> FormerLineage<'a> {
 
             let identifier = column.role.identifier;
             let is_email = self.roles.is_email(identifier);
-            let mut open = former.iter().filter(|origin| !is_confirmed(origin));
+            let mut open = former
+                .iter()
+                .filter(|origin| !self.is_confirmed(sink, origin));
             if let Some(origin) = open.find(|it| it.may_mislead(identifier, is_email)) {
                 column.role.mentioned_by = Some(described.clone());
+                let verb = match origin.derivation {
+                    Derivation::Copied => "filled",
+                    Derivation::Computed | Derivation::Aggregated => "computed",
+                };
                 layout.doubts.push(format!(
-                    "earlier loads filled `{name}` from `{}`; add `--with {described}` if all of \
+                    "earlier loads {verb} `{name}` from `{}`; add `--with {described}` if all of \
                      its values are the same kind of key, or reload this output with \
                      `--full-refresh`",
                     origin.name
@@ -190,12 +328,16 @@ impl<'a> FormerLineage<'a> {
         for (name, origins) in replaced {
             let origins = origins.iter().filter(|(_, time)| may_remain(**time));
             let column = remaining.entry(name.clone()).or_default();
-            column.extend(origins.map(|(origin, _)| origin.clone()));
+            column.extend(origins.map(|(origin, _)| Origin::parse(origin)));
         }
         remaining
     }
 
-    fn former_origins(&self, column: ColumnId, stored: &BTreeSet<String>) -> Vec<FormerOrigin> {
+    fn former_origins_of(&self, at: usize, column: &StoredColumn) -> Vec<FormerOrigin> {
+        self.former_origins((at, column.name.clone()), &Origin::of_stored(column))
+    }
+
+    fn former_origins(&self, column: ColumnId, stored: &BTreeSet<Origin>) -> Vec<FormerOrigin> {
         let current = self.current_origins(column);
         let former = stored.difference(&current);
         former
@@ -206,58 +348,71 @@ impl<'a> FormerLineage<'a> {
     }
 
     /// The origins that the current code gives a column.
-    fn current_origins(&self, column: ColumnId) -> BTreeSet<String> {
+    fn current_origins(&self, column: ColumnId) -> BTreeSet<Origin> {
         let mut origins = BTreeSet::new();
         let mut visited = BTreeSet::new();
-        let mut pending = vec![column];
+        let mut pending = vec![(column, Derivation::Copied)];
 
-        while let Some(id) = pending.pop() {
-            if visited.insert(id.clone()) {
-                origins.extend(self.direct.get(&id).into_iter().flatten().cloned());
-                let inputs = self.roles.datasets.compiled_inputs.get(&id);
-                pending.extend(inputs.into_iter().flatten().cloned());
+        while let Some((id, derivation)) = pending.pop() {
+            if !visited.insert((id.clone(), derivation)) {
+                continue;
             }
+
+            let direct = self.direct.get(&id).into_iter().flatten();
+            origins.extend(direct.map(|origin| origin.through(derivation)));
+
+            let inputs = self.roles.datasets.upstream.get(&id).into_iter().flatten();
+            pending.extend(inputs.map(|(input, step)| (input.clone(), derivation.max(*step))));
         }
         origins
     }
 
     /// Follows a `@renamed_from` in the contract of an origin.
-    fn after_rename(&self, origin: &str) -> String {
-        let (contract, field) = split_origin(origin);
-        let renamed = self
-            .roles
-            .datasets
-            .contracts()
-            .get(contract)
-            .and_then(|contract| {
-                let rename = contract.renamed.iter().find(|it| it.from == field)?;
-                Some(field_origin(contract, &rename.to))
-            });
-        renamed.unwrap_or_else(|| origin.to_owned())
+    fn after_rename(&self, origin: &Origin) -> Origin {
+        let contracts = self.roles.datasets.contracts();
+        let contract = contracts.get(origin.contract.as_str());
+        let rename = contract.and_then(|it| it.renamed.iter().find(|it| it.from == origin.field));
+
+        Origin {
+            field: rename.map_or(&origin.field, |it| &it.to).clone(),
+            ..origin.clone()
+        }
     }
 
-    fn resolve(&self, origin: &str) -> FormerOrigin {
+    fn resolve(&self, origin: &Origin) -> FormerOrigin {
         let datasets = &self.roles.datasets;
-        let (contract, field) = split_origin(origin);
-        let columns = datasets.field_columns(contract, field);
-        let is_known = !columns.is_empty();
+        let columns = BTreeSet::from_iter(datasets.field_columns(&origin.contract, &origin.field));
+        let is_known = !columns.is_empty() || origin.is_none();
 
         // Only the name is left of a removed field. Comparing it with every identifier would report
         // each age that happens to equal an ID.
         let columns: BTreeSet<ColumnId> = if is_known {
-            datasets.downstream(BTreeSet::from_iter(columns))
+            columns
         } else {
             let all = datasets.columns().map(|(id, _)| id);
-            all.filter(|(_, name)| name == field).collect()
+            all.filter(|(_, name)| *name == origin.field).collect()
         };
+        let is_revealing = !columns.is_disjoint(self.revealing);
 
-        let roles = columns.iter().filter_map(|id| self.roles.role(id));
+        let related = if is_known {
+            datasets.downstream(columns)
+        } else {
+            columns
+        };
+        let roles = related.iter().filter_map(|id| self.roles.role(id));
         FormerOrigin {
-            name: origin.to_owned(),
+            name: origin.field_name(),
+            derivation: origin.derivation,
+            is_revealing,
+            is_none: origin.is_none(),
             roles: roles.cloned().collect(),
             is_known,
         }
     }
+}
+
+fn is_owner(column: &SearchedColumn) -> bool {
+    column.role.mentioned_by.is_none()
 }
 
 fn is_sensitive(column: &StoredColumn) -> bool {
@@ -284,8 +439,8 @@ fn add_former_columns(
 fn direct_origins(
     datasets: &ErasureDatasets<'_>,
     options: &RunOptions,
-) -> BTreeMap<ColumnId, BTreeSet<String>> {
-    let mut direct: BTreeMap<ColumnId, BTreeSet<String>> = BTreeMap::new();
+) -> BTreeMap<ColumnId, BTreeSet<Origin>> {
+    let mut direct: BTreeMap<ColumnId, BTreeSet<Origin>> = BTreeMap::new();
     let is_source = |(at, _): &&ColumnId| datasets.all.get(*at).is_some_and(|it| it.sink.is_none());
 
     for (pipeline, traced) in &datasets.scenarios {
@@ -305,11 +460,15 @@ fn direct_origins(
         }
     }
 
+    for id in &datasets.without_upstream {
+        direct.entry(id.clone()).or_default().insert(Origin::none());
+    }
+
     for (at, dataset) in datasets.all.iter().enumerate() {
         for contract in &dataset.contracts {
             for ForeignKey { column, .. } in &contract.references {
                 let origins = direct.entry((at, column.clone())).or_default();
-                origins.extend(referenced_origins(contract, column));
+                origins.extend(Origin::referenced_by(contract, column));
             }
         }
     }

@@ -182,7 +182,7 @@ pub(super) fn targets<'a>(
         .filter_map(|(id, _)| roles.role(&id).map(|_| id.0))
         .collect();
 
-    let former_lineage = FormerLineage::new(roles, request, options);
+    let former_lineage = FormerLineage::new(roles, &revealing, request, options);
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
         let columns = dataset

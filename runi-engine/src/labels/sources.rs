@@ -4,7 +4,7 @@ use super::search::{FoundRows, Lookup, LostState, RowSearch};
 use super::stored_rows::{RowsKind, StoredRows};
 use crate::error::EngineError;
 use crate::lineage::{
-    ColumnOrigins, ColumnSchemes, InheritedSchemes, SinkOrigins, field_origin, referenced_origins,
+    ColumnOrigins, ColumnSchemes, InheritedSchemes, Origin, RunFlows, SinkOrigins,
 };
 use crate::run::RunOptions;
 use crate::run::datasets::dataset_spec;
@@ -20,6 +20,7 @@ use runi_model::ir::{
     is_interval_template,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What the states of their datasets say about the sources of a scenario.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +40,7 @@ pub(crate) struct StoredSources {
     pub(crate) incomplete_columns: BTreeMap<String, Vec<IncompleteColumn>>,
     pub(crate) hash_schemes: InheritedSchemes,
     pub(crate) origins: SinkOrigins,
+    flows: Arc<RunFlows>,
 }
 
 impl StoredSources {
@@ -46,6 +48,15 @@ impl StoredSources {
     pub(crate) fn add_lineage(&self, sink: &SinkNode, layout: &mut DatasetLayout) {
         self.hash_schemes.add_to(sink, layout);
         self.origins.add_to(sink, layout);
+    }
+
+    /// Like [`load_source_states`], for another batch of the same stream. It plans no query again.
+    pub(crate) fn reload(
+        &self,
+        pipeline: &Pipeline,
+        options: &RunOptions,
+    ) -> Result<Self, EngineError> {
+        load_states(pipeline, options, Arc::clone(&self.flows))
     }
 }
 
@@ -64,6 +75,14 @@ pub(crate) struct IncompleteColumn {
 pub(crate) fn load_source_states(
     pipeline: &Pipeline,
     options: &RunOptions,
+) -> Result<StoredSources, EngineError> {
+    load_states(pipeline, options, Arc::new(RunFlows::trace(pipeline)))
+}
+
+fn load_states(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    flows: Arc<RunFlows>,
 ) -> Result<StoredSources, EngineError> {
     let mut sources = StoredSources::default();
     let mut schemes = BTreeMap::new();
@@ -89,7 +108,7 @@ pub(crate) fn load_source_states(
         }
 
         schemes.insert(node.id, check.hash_schemes(&found));
-        origins.insert(node.name.as_str(), check.origins(&found));
+        origins.insert(node.id, check.origins(&found));
 
         let columns = found.iter().flat_map(StoredRows::labeled_columns);
         let names = columns.map(|(_, column)| column.name.clone()).collect();
@@ -113,8 +132,9 @@ pub(crate) fn load_source_states(
     }
 
     schemes.extend(options.replayed_schemes.clone());
-    sources.hash_schemes = InheritedSchemes::trace(pipeline, &schemes);
-    sources.origins = SinkOrigins::trace(pipeline, &origins);
+    sources.hash_schemes = InheritedSchemes::new(pipeline, &flows, &schemes);
+    sources.origins = SinkOrigins::new(pipeline, &flows, &origins);
+    sources.flows = flows;
     Ok(sources)
 }
 
@@ -254,13 +274,13 @@ impl SourceCheck<'_> {
     fn origins(&self, found: &[StoredRows]) -> ColumnOrigins {
         let is_external = self.is_external();
         let inherited = if is_external { &[] } else { found };
-        let mut origins = self.inherit(inherited, |column| column.origins.clone());
+        let mut origins = self.inherit(inherited, Origin::of_stored);
 
         if let Some(contract) = self.contract() {
             for Field { name, .. } in &contract.fields {
                 let of_field = origins.entry(name.clone()).or_default();
-                of_field.extend(is_external.then(|| field_origin(contract, name)));
-                of_field.extend(referenced_origins(contract, name));
+                of_field.extend(is_external.then(|| Origin::copy_of(&contract.name, name)));
+                of_field.extend(Origin::referenced_by(contract, name));
             }
         }
         origins

@@ -5,7 +5,8 @@
 
 use super::joins::RowSources;
 use runi_model::ir::{
-    NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode, SourceNode,
+    NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowRoute, RowsNode, SinkNode,
+    SourceNode,
 };
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Dependence, Influence, LineageCertainty, MaskSet, SqlEngine};
@@ -80,18 +81,82 @@ impl ValueFlow {
     }
 }
 
-/// Traces the columns of each node. `datasets` returns the datasets that a source reads.
-pub(crate) fn trace<'a>(
+/// For each column of a source, the columns that it reads.
+pub(crate) type SourceColumns = BTreeMap<String, BTreeSet<ColumnId>>;
+
+type ColumnsOf<'a, 'f> = &'f mut dyn FnMut(&'a PipelineNode, &'a SourceNode) -> SourceColumns;
+
+/// The columns of each node of a run, traced to its source nodes.
+#[derive(Debug, Default)]
+pub(crate) struct RunFlows {
+    /// The origins have the index of a source node instead of that of a dataset.
+    nodes: Vec<ValueFlows>,
+}
+
+impl RunFlows {
+    pub(crate) fn trace(pipeline: &Pipeline) -> Self {
+        let mut own_columns = |node: &PipelineNode, _: &SourceNode| -> SourceColumns {
+            let own = |name: &str| BTreeSet::from([(node.id.index(), name.to_owned())]);
+            let names = node.schema.names();
+            names.map(|name| (name.to_owned(), own(name))).collect()
+        };
+
+        Self {
+            nodes: trace_nodes(pipeline, &mut own_columns, Joins::Ignored),
+        }
+    }
+
+    /// The sinks of valid rows, with their columns before masking.
+    pub(super) fn sinks<'a>(
+        &'a self,
+        pipeline: &'a Pipeline,
+    ) -> impl Iterator<Item = (&'a SinkNode, &'a ValueFlows)> {
+        let sinks = pipeline.sinks.iter();
+        sinks
+            .filter(|sink| sink.route != RowRoute::Invalid)
+            .filter_map(move |sink| Some((sink, self.nodes.get(sink.input.index())?)))
+    }
+
+    /// See [`quarantined_columns`].
+    pub(super) fn stages(&self, pipeline: &Pipeline) -> BTreeMap<String, ValueFlows> {
+        quarantined_columns(pipeline, &self.nodes)
+    }
+
+    /// Looks up one of the [`ValueFlow::origins`] in a map by source and column name.
+    pub(super) fn source_column<'m, T>(
+        sources: &'m BTreeMap<NodeId, BTreeMap<String, T>>,
+        (at, name): &ColumnId,
+    ) -> Option<&'m T> {
+        let source = NodeId(u32::try_from(*at).ok()?);
+        sources.get(&source)?.get(name)
+    }
+}
+
+/// Whether to determine [`ValueFlow::is_joined`] and [`ValueFlow::is_self_joined`], which takes
+/// another plan of each query.
+#[derive(Clone, Copy)]
+enum Joins {
+    Traced,
+    Ignored,
+}
+
+/// Traces the columns of each node, starting from the dataset columns that `columns_of` returns.
+pub(crate) fn trace<'a>(pipeline: &'a Pipeline, columns_of: ColumnsOf<'a, '_>) -> Vec<ValueFlows> {
+    trace_nodes(pipeline, columns_of, Joins::Traced)
+}
+
+fn trace_nodes<'a>(
     pipeline: &'a Pipeline,
-    datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>,
+    columns_of: ColumnsOf<'a, '_>,
+    joins: Joins,
 ) -> Vec<ValueFlows> {
     let mut traced: Vec<ValueFlows> = Vec::new();
     for node in &pipeline.nodes {
         let flows = match &node.kind {
             NodeKind::Source(source) => {
-                let read = datasets(source);
-                let flow = |name: &str| ValueFlow {
-                    origins: read.iter().map(|at| (*at, name.to_owned())).collect(),
+                let mut read = columns_of(node, source);
+                let mut flow = |name: &str| ValueFlow {
+                    origins: read.remove(name).unwrap_or_default(),
                     has_mixed_case: true,
                     ..ValueFlow::default()
                 };
@@ -107,7 +172,7 @@ pub(crate) fn trace<'a>(
                 (Some(input), Some(flows)) => trace_rows(rows, input.schema.clone(), flows.clone()),
                 _ => ValueFlows::new(),
             },
-            NodeKind::Query(query) => trace_query(node, query, pipeline, &traced),
+            NodeKind::Query(query) => trace_query(node, query, pipeline, &traced, joins),
         };
         traced.push(flows);
     }
@@ -219,6 +284,7 @@ fn trace_query(
     query: &QueryNode,
     pipeline: &Pipeline,
     traced: &[ValueFlows],
+    joins: Joins,
 ) -> ValueFlows {
     let schemas = query.views.iter().filter_map(|(name, id)| {
         Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
@@ -230,14 +296,20 @@ fn trace_query(
         .filter_map(|(name, id)| Some((name.as_str(), traced.get(id.index())?)))
         .collect();
     let engine = DataFusionEngine::shared();
-    let typed = engine.query(&query.sql, &schemas, &query.bindings).ok();
+    let typed = engine
+        .verified_query(&query.sql, &schemas, &query.bindings)
+        .ok();
 
     let datasets_of = |view: &str| {
         let flows = views.get(view).into_iter().flat_map(|it| it.values());
         let origins = flows.flat_map(|flow| &flow.origins);
         origins.map(|(at, _)| *at).collect()
     };
-    let rows = match engine.outline(&query.sql, &schemas, &query.bindings, false) {
+    let outline = match joins {
+        Joins::Traced => engine.outline(&query.sql, &schemas, &query.bindings, false),
+        Joins::Ignored => None,
+    };
+    let rows = match outline {
         Some(outline) => RowSources::of(&outline.root, &datasets_of),
         None => RowSources::unknown(),
     };

@@ -9,9 +9,9 @@ mod joins;
 mod origins;
 mod schemes;
 
-pub(crate) use flow::{ColumnId, ValueFlow, ValueFlows, quarantined_columns, trace};
-pub(crate) use origins::{
-    ColumnOrigins, SinkOrigins, field_origin, referenced_origins, split_origin, value_inputs,
+pub(crate) use flow::{
+    ColumnId, RunFlows, SourceColumns, ValueFlow, ValueFlows, quarantined_columns, trace,
 };
+pub(crate) use origins::{ColumnOrigins, Derivation, Origin, SinkOrigins};
 pub use schemes::ColumnSchemes;
 pub(crate) use schemes::InheritedSchemes;

@@ -4,44 +4,123 @@
 //! contains. Each load therefore adds its [origins](runi_io::dataset::StoredColumn::origins) to the
 //! state, and downstream loads inherit them.
 
-use runi_io::dataset::DatasetLayout;
+use super::{ColumnId, RunFlows, ValueFlow, ValueFlows};
+use runi_io::dataset::{DatasetLayout, NO_ORIGIN, StoredColumn};
 use runi_model::contract::{Contract, Mask};
-use runi_model::ir::{ColumnLineage, Pipeline, SinkNode};
-use runi_model::sql::{ColumnRef, Influence};
+use runi_model::ir::{NodeId, Pipeline, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Origins by column name.
-pub(crate) type ColumnOrigins = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type ColumnOrigins = BTreeMap<String, BTreeSet<Origin>>;
 
-/// The origin of the values that an external source has in a field.
-pub(crate) fn field_origin(contract: &Contract, field: &str) -> String {
-    format!("{}.{field}", contract.name)
+/// How a value was obtained from another one. The greatest along a chain of steps describes the chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Derivation {
+    /// It still identifies the same thing, as `lower(email)` does.
+    Copied,
+    Computed,
+    /// Computed from several rows.
+    Aggregated,
 }
 
-/// The fields that a field references. They count as origins, so that the stored rows stay linked to
-/// them after the `@references` is gone.
-pub(crate) fn referenced_origins<'a>(
-    contract: &'a Contract,
-    field: &'a str,
-) -> impl Iterator<Item = String> {
-    let references = contract.references.iter();
-    references
-        .filter(move |reference| reference.column == field)
-        .map(|reference| format!("{}.{}", reference.contract, reference.target))
+impl Derivation {
+    pub(crate) fn of(flow: &ValueFlow) -> Self {
+        if flow.is_aggregated {
+            Self::Aggregated
+        } else if flow.is_computed {
+            Self::Computed
+        } else {
+            Self::Copied
+        }
+    }
+
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Copied => "",
+            Self::Computed => "computed:",
+            Self::Aggregated => "aggregated:",
+        }
+    }
 }
 
-/// The contract name and the field name of a [`field_origin`].
-pub(crate) fn split_origin(origin: &str) -> (&str, &str) {
-    origin.split_once('.').unwrap_or(("", origin))
+/// A field of an external source, or a referenced field, whose values reach a column. It is displayed
+/// in the format of [`StoredColumn::origins`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Origin {
+    pub(crate) contract: String,
+    pub(crate) field: String,
+    pub(crate) derivation: Derivation,
 }
 
-/// The source columns whose values can reach an output column.
-pub(crate) fn value_inputs(lineage: &ColumnLineage) -> impl Iterator<Item = &ColumnRef> {
-    let is_erased = lineage.mask.as_ref().is_some_and(Mask::erases_value);
-    let inputs = lineage.from.iter();
-    inputs
-        .filter(move |(_, influence)| !is_erased && *influence != Influence::Count)
-        .map(|(input, _)| input)
+impl Origin {
+    pub(crate) fn copy_of(contract: &str, field: &str) -> Self {
+        Self {
+            contract: contract.to_owned(),
+            field: field.to_owned(),
+            derivation: Derivation::Copied,
+        }
+    }
+
+    /// See [`NO_ORIGIN`].
+    pub(crate) fn none() -> Self {
+        Self::copy_of("", NO_ORIGIN)
+    }
+
+    pub(crate) fn is_none(&self) -> bool {
+        self.contract.is_empty() && self.field == NO_ORIGIN
+    }
+
+    /// Malformed text gives a field that no contract has.
+    pub(crate) fn parse(text: &str) -> Self {
+        let (derivation, name) = [Derivation::Computed, Derivation::Aggregated]
+            .into_iter()
+            .find_map(|derivation| Some((derivation, text.strip_prefix(derivation.prefix())?)))
+            .unwrap_or((Derivation::Copied, text));
+
+        let (contract, field) = name.split_once('.').unwrap_or(("", name));
+        Self::copy_of(contract, field).through(derivation)
+    }
+
+    pub(crate) fn of_stored(column: &StoredColumn) -> BTreeSet<Self> {
+        let origins = column.origins.iter();
+        origins.map(|text| Self::parse(text)).collect()
+    }
+
+    /// The fields that a field references. They count as origins, so that the stored rows stay linked to
+    /// them after the `@references` is gone.
+    pub(crate) fn referenced_by<'a>(
+        contract: &'a Contract,
+        field: &'a str,
+    ) -> impl Iterator<Item = Self> {
+        let references = contract.references.iter();
+        references
+            .filter(move |reference| reference.column == field)
+            .map(|reference| Self::copy_of(&reference.contract, &reference.target))
+    }
+
+    /// This origin after one more step.
+    pub(crate) fn through(&self, step: Derivation) -> Self {
+        let mut origin = self.clone();
+        if !self.is_none() {
+            origin.derivation = self.derivation.max(step);
+        }
+        origin
+    }
+
+    /// `Contract.field`.
+    pub(crate) fn field_name(&self) -> String {
+        format!("{}.{}", self.contract, self.field)
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_none() {
+            return f.write_str(NO_ORIGIN);
+        }
+        write!(f, "{}{}", self.derivation.prefix(), self.field_name())
+    }
 }
 
 /// The origins of the columns of each sink.
@@ -51,18 +130,31 @@ pub(crate) struct SinkOrigins {
 }
 
 impl SinkOrigins {
-    /// Follows the compiled lineage. `sources` has the origins of each source, by its name.
-    pub(crate) fn trace(pipeline: &Pipeline, sources: &BTreeMap<&str, ColumnOrigins>) -> Self {
-        let origins_of = |lineage: &ColumnLineage| {
-            let origins = value_inputs(lineage)
-                .filter_map(|input| sources.get(input.view.as_str())?.get(&input.column));
-            (lineage.column.clone(), origins.flatten().cloned().collect())
+    /// Follows the origins of the `sources` to the sinks.
+    pub(crate) fn new(
+        pipeline: &Pipeline,
+        flows: &RunFlows,
+        sources: &BTreeMap<NodeId, ColumnOrigins>,
+    ) -> Self {
+        let origins_of = |flow: &ValueFlow| -> BTreeSet<Origin> {
+            if flow.origins.is_empty() {
+                return BTreeSet::from([Origin::none()]);
+            }
+
+            let of_input = |input: &ColumnId| RunFlows::source_column(sources, input);
+            let origins = flow.origins.iter().filter_map(of_input).flatten();
+            origins.map(|it| it.through(Derivation::of(flow))).collect()
+        };
+        let of_columns = |flows: &ValueFlows| -> ColumnOrigins {
+            let columns = flows.iter();
+            columns
+                .map(|(name, flow)| (name.clone(), origins_of(flow)))
+                .collect()
         };
 
-        let by_sink = pipeline.lineage.iter().map(|lineage| {
-            let columns = lineage.columns.iter().map(origins_of);
-            (lineage.sink.clone(), columns.collect())
-        });
+        let by_sink = flows
+            .sinks(pipeline)
+            .map(|(sink, flows)| (sink.name.clone(), of_columns(flows)));
         Self {
             by_sink: by_sink.collect(),
         }
@@ -75,13 +167,16 @@ impl SinkOrigins {
         };
 
         for column in &mut layout.columns {
-            column.origins = columns.get(&column.name).cloned().unwrap_or_default();
-
-            let is_erased = column.mask.as_ref().is_some_and(Mask::erases_value);
-            if let Some(binding) = sink.contract.as_ref().filter(|_| !is_erased) {
-                let referenced = referenced_origins(&binding.contract, &column.name);
-                column.origins.extend(referenced);
+            if column.mask.as_ref().is_some_and(Mask::erases_value) {
+                column.origins = BTreeSet::from([NO_ORIGIN.to_owned()]);
+                continue;
             }
+
+            let mut origins = columns.get(&column.name).cloned().unwrap_or_default();
+            if let Some(binding) = &sink.contract {
+                origins.extend(Origin::referenced_by(&binding.contract, &column.name));
+            }
+            column.origins = origins.iter().map(Origin::to_string).collect();
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The hash schemes that a run's outputs and quarantined records inherit from its sources.
 
-use super::{ColumnId, ValueFlows, quarantined_columns, trace};
+use super::{ColumnId, RunFlows, ValueFlows};
 use crate::quarantine::StageSchemes;
 use runi_io::dataset::{DatasetLayout, HashScheme};
-use runi_model::ir::{NodeId, Pipeline, RowRoute, SinkNode};
+use runi_model::ir::{NodeId, Pipeline, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hash schemes by column name.
@@ -18,17 +18,16 @@ pub(crate) struct InheritedSchemes {
 
 impl InheritedSchemes {
     /// Follows the columns of the `sources` to the columns that copy their values.
-    pub(crate) fn trace(pipeline: &Pipeline, sources: &BTreeMap<NodeId, ColumnSchemes>) -> Self {
-        // Tracing plans each query again.
+    pub(crate) fn new(
+        pipeline: &Pipeline,
+        run: &RunFlows,
+        sources: &BTreeMap<NodeId, ColumnSchemes>,
+    ) -> Self {
         if sources.values().all(BTreeMap::is_empty) {
             return Self::default();
         }
 
-        let ids: Vec<NodeId> = pipeline.sources().map(|(node, _)| node.id).collect();
-        let mut positions = 0..ids.len();
-        let traced = trace(pipeline, &mut |_| Vec::from_iter(positions.next()));
-        let schemes_of = |(at, name): &ColumnId| sources.get(ids.get(*at)?)?.get(name);
-
+        let schemes_of = |input: &ColumnId| RunFlows::source_column(sources, input);
         let inherited = |flows: &ValueFlows| -> ColumnSchemes {
             let copied = flows.iter().filter(|(_, flow)| !flow.is_computed);
             let columns = copied.map(|(name, flow)| {
@@ -38,17 +37,12 @@ impl InheritedSchemes {
             columns.filter(|(_, schemes)| !schemes.is_empty()).collect()
         };
 
-        let sinks = pipeline.sinks.iter();
-        let by_sink = sinks
-            .filter(|sink| sink.route != RowRoute::Invalid)
-            .filter_map(|sink| {
-                Some((
-                    sink.name.clone(),
-                    inherited(traced.get(sink.input.index())?),
-                ))
-            })
+        let by_sink = run
+            .sinks(pipeline)
+            .map(|(sink, flows)| (sink.name.clone(), inherited(flows)))
             .collect();
-        let by_stage = quarantined_columns(pipeline, &traced)
+        let by_stage = run
+            .stages(pipeline)
             .into_iter()
             .map(|(stage, flows)| (stage, inherited(&flows)))
             .collect();

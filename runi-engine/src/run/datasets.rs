@@ -518,7 +518,7 @@ impl Datasets {
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let mut datasets = self.clone();
-        let current = load_source_states(pipeline, options)?;
+        let current = self.sources.reload(pipeline, options)?;
 
         for (source, columns) in current.labeled_columns {
             let known = datasets.sources.labeled_columns.entry(source).or_default();

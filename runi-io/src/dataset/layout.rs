@@ -44,6 +44,9 @@ pub struct GeneratedKeys {
     pub encryption: bool,
 }
 
+/// The [origin](StoredColumn::origins) of rows that lack a column, or do not get its value from any field.
+pub const NO_ORIGIN: &str = "none";
+
 /// One column of a [`DatasetLayout`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredColumn {
@@ -71,8 +74,9 @@ pub struct StoredColumn {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub schemes: BTreeSet<HashScheme>,
     /// The fields of external sources from which its values are copied or computed, through all
-    /// upstream datasets, and the fields that it references, each as `Contract.field`. It is the
-    /// union over all rows, so it includes the lineage of earlier code.
+    /// upstream datasets, and the fields that it references, each as `Contract.field`. The prefix
+    /// `computed:` or `aggregated:` marks a field whose values are not simply copied. It is the union
+    /// over all rows, so it includes the lineage of earlier code, and may include [`NO_ORIGIN`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub origins: BTreeSet<String>,
 }
@@ -97,6 +101,13 @@ impl HashScheme {
 }
 
 impl StoredColumn {
+    /// Records that some rows lack this column, unless its origins are unknown.
+    fn mark_missing(&mut self) {
+        if !self.origins.is_empty() {
+            self.origins.insert(NO_ORIGIN.to_owned());
+        }
+    }
+
     /// All hash schemes that its values may have.
     #[must_use]
     pub fn hash_schemes(&self) -> BTreeSet<HashScheme> {
@@ -502,6 +513,8 @@ impl DatasetLayout {
                 }
                 column.keep_schemes_of(stored);
                 column.origins.extend(stored.origins.iter().cloned());
+            } else if !self.columns.is_empty() {
+                column.mark_missing();
             }
         }
 
@@ -511,7 +524,10 @@ impl DatasetLayout {
             .columns
             .iter()
             .filter(|column| !written.contains(&column.name));
-        merged.columns.extend(dropped.cloned());
+        for mut column in dropped.cloned() {
+            column.mark_missing();
+            merged.columns.push(column);
+        }
 
         if planned.key.is_empty() {
             merged.key.clone_from(&self.key);

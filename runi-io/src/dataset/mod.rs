@@ -43,7 +43,9 @@ mod write_order;
 pub use conflict::{StateConflict, StateNotice};
 pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
-pub use layout::{DatasetLayout, GeneratedKeys, HashScheme, LabelPendingIntervals, StoredColumn};
+pub use layout::{
+    DatasetLayout, GeneratedKeys, HashScheme, LabelPendingIntervals, NO_ORIGIN, StoredColumn,
+};
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};
 pub use plan::{IntervalSearch, LoadAction, LoadPlan, ReplacedRows};
