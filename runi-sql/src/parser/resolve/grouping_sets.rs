@@ -4,7 +4,7 @@
 //! null while `a` is not. The planner identifies a key by its expression, and would merge them.
 
 use super::Resolver;
-use super::scope::{Scope, quoted};
+use super::scope::{Relation, Scope, quoted};
 use crate::parser::template::{Rewritten, take};
 use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, Expr, GroupByExpr, Ident, SelectItem, Spanned, visit_expressions_mut,
@@ -162,6 +162,18 @@ fn input_count(scope: &Scope, name: &Ident) -> usize {
         .count()
 }
 
+/// Whether `column` alone means `table.column`. A column of `using` is that of the first table.
+fn is_default_table(scope: &Scope, table: &Ident, column: &Ident) -> bool {
+    let has_column = |relation: &&Relation| {
+        let mut names = relation.columns.iter();
+        names.any(|name| name.eq_ignore_ascii_case(&column.value))
+    };
+    let first = scope.relations.iter().find(has_column);
+
+    input_count(scope, column) == 1
+        && first.is_some_and(|relation| relation.name.eq_ignore_ascii_case(&table.value))
+}
+
 /// An expression without the differences in spelling that the planner ignores.
 fn canonical(expr: &Expr, scope: &Scope) -> Expr {
     let plain = |name: &str| Ident::new(name.to_lowercase());
@@ -173,8 +185,7 @@ fn canonical(expr: &Expr, scope: &Scope) -> Expr {
             Expr::Identifier(name) => *name = plain(&name.value),
             Expr::CompoundIdentifier(names) => {
                 if let [table, column] = names.as_slice()
-                    && input_count(scope, table) == 0
-                    && input_count(scope, column) == 1
+                    && is_default_table(scope, table, column)
                 {
                     *part = Expr::Identifier(plain(&column.value));
                 }
