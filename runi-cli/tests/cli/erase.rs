@@ -1759,7 +1759,7 @@ fn a_computed_key_can_be_confirmed() {
 
 #[test]
 fn values_that_were_computed_from_the_subject_are_reported_until_reload_and_vacuum() {
-    for after in ["lower(email)", "cast(age as string)"] {
+    for after in ["lower(email)", "'nobody'"] {
         let shop = Repurposed::new(READABLE_EMAIL, APPENDED_WHO);
         shop.change("md5(email)", after);
 
@@ -1832,6 +1832,68 @@ fn computed_values_in_rows_from_before_the_key_are_reported() {
             .exits(1)
             .stdout_has(&[COMPUTED_WHO]);
     }
+}
+
+#[test]
+fn computed_values_in_old_versions_are_only_reported_if_those_lack_the_key() {
+    let with_key = format!("{READABLE_EMAIL}\n  id  int64");
+
+    for (rules, before, code) in [
+        (with_key.as_str(), "id, md5(email)", 0),
+        (READABLE_EMAIL, "md5(email)", 1),
+    ] {
+        let shop = Repurposed::new(rules, OVERWRITTEN_WHO);
+        shop.load(before, ANN_ROW, &[]);
+        shop.space
+            .replace("contracts/who.contract", rules, &with_key);
+        shop.load("id, email", ZED_ROW, &[]);
+
+        shop.erase("Customer.id=7").exits(code);
+    }
+}
+
+#[test]
+fn a_second_writer_is_reported_if_it_writes_computed_values_without_the_key() {
+    for (fields, code) in [("md5(email)", 1), ("'nobody'", 0)] {
+        let scenarios = format!(
+            r#"{APPENDED_WHO}
+
+Scenario: Second
+  @source(type=csv, path="in/customers.csv", contract=Customer) as again
+  @do select cast(null as bigint) as id, {fields} as who from again
+  {APPENDED_WHO}"#
+        );
+        let shop = Repurposed::new(&format!("{READABLE_EMAIL}\n  id  int64"), &scenarios);
+        shop.change("id, md5(email)", "id, md5(email)");
+
+        shop.erase("Customer.id=7").exits(code);
+    }
+}
+
+#[test]
+fn a_former_name_in_a_reader_does_not_make_another_column_an_identifier() {
+    let scenarios = r#"@sink(type=csv, path="out/who.csv", contract=Who)
+
+Scenario: Copy
+  @source(type=csv, path="out/who.csv", contract=Buyer) as buyers
+  @sink(type=csv, path="out/buyers.csv", contract=Purchase)
+
+Scenario: Ages
+  @source(type=csv, path="in/customers.csv", contract=Customer) as people
+  @do select age from people
+  @sink(type=csv, path="out/ages.csv")"#;
+    let shop = Repurposed::new("int64\n  buyer  int64", scenarios);
+    shop.space.write(
+        "contracts/buyer.contract",
+        "Contract: Buyer\n  @renamed_from(who, to=buyer, until=2999-01-01)\n  buyer  int64\n\n\
+         Contract: Purchase\n  @references(buyer, Customer.id, on_fail=warn)\n  buyer  int64\n",
+    );
+    shop.load("id as buyer, age", ANN_ROW, &[]);
+
+    // Ann is 40 years old.
+    shop.erase("Customer.id=40").exits(0);
+
+    assert_eq!(shop.space.text("out/ages.csv"), "age\n40\n");
 }
 
 #[test]

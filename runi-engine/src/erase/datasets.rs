@@ -1,6 +1,6 @@
 //! The sources and outputs of a workspace, with their column lineage.
 
-use crate::lineage::{ColumnId, Derivation, SourceColumns, ValueFlow, ValueFlows, trace};
+use crate::lineage::{ColumnId, SourceColumns, ValueFlow, ValueFlows, trace};
 use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_model::contract::{Contract, Field, Mask};
@@ -54,6 +54,8 @@ pub(super) struct ErasureDataset<'a> {
     /// The contracts of the sinks that write it and the sources that read it.
     pub(super) contracts: Vec<&'a Contract>,
     pub(super) columns: BTreeMap<String, ErasureColumn>,
+    /// For each sink that writes it, the columns that it fills from direct upstream columns.
+    pub(super) writers: Vec<ValueFlows>,
     /// The indexes of the datasets that its scenarios read.
     pub(super) inputs: BTreeSet<usize>,
     /// Whether it is a source that matches outputs as well as other files.
@@ -67,8 +69,29 @@ impl<'a> ErasureDataset<'a> {
             sink,
             contracts: Vec::new(),
             columns: BTreeMap::new(),
+            writers: Vec::new(),
             inputs: BTreeSet::new(),
             includes_outputs: false,
+        }
+    }
+
+    /// The column of an output that a reader's `field` gets by position or under a former name.
+    fn column_read_as<'s>(&'s self, field: &str, reader: &'s SourceNode) -> Option<&'s str> {
+        let (sink, contract) = (self.sink?, &reader.contract.as_ref()?.contract);
+        let written = sink.location.record_format();
+
+        match SourceColumnMatch::of(written, reader.location.record_format()) {
+            SourceColumnMatch::ByPosition => {
+                let position = contract.fields.iter().position(|it| it.name == field)?;
+                Some(&sink.columns.get(position)?.name)
+            }
+            // The current name takes precedence.
+            SourceColumnMatch::ByName if !self.columns.contains_key(field) => {
+                let renames = contract.renamed.iter().filter(|it| it.to == field);
+                let mut former_names = renames.map(|it| it.from.as_str());
+                former_names.find(|name| self.columns.contains_key(*name))
+            }
+            SourceColumnMatch::ByName | SourceColumnMatch::Unknown => None,
         }
     }
 
@@ -86,11 +109,6 @@ pub(super) struct ErasureDatasets<'a> {
     pub(super) all: Vec<ErasureDataset<'a>>,
     /// Each scenario with the columns of its nodes.
     pub(super) scenarios: Vec<(&'a Pipeline, Vec<ValueFlows>)>,
-    /// The direct upstream columns of each output column. Unlike an [`ErasureColumn`], it keeps the
-    /// derivations of several writers apart, as their runs do.
-    pub(super) upstream: BTreeMap<ColumnId, BTreeSet<(ColumnId, Derivation)>>,
-    /// The output columns that one of their writers does not fill from any column.
-    pub(super) without_upstream: BTreeSet<ColumnId>,
 }
 
 impl<'a> ErasureDatasets<'a> {
@@ -100,8 +118,6 @@ impl<'a> ErasureDatasets<'a> {
         let mut found = Self {
             all: Vec::new(),
             scenarios: Vec::new(),
-            upstream: BTreeMap::new(),
-            without_upstream: BTreeSet::new(),
         };
         for pipeline in pipelines {
             found.add_scenario(pipeline, options);
@@ -141,7 +157,7 @@ impl<'a> ErasureDatasets<'a> {
         for sink in others {
             self.add_sink(pipeline, sink, traced.get(sink.input.index()), &inputs);
         }
-        self.add_upstream(pipeline, &traced);
+        self.add_writers(pipeline, &traced);
         self.scenarios.push((pipeline, traced));
     }
 
@@ -154,38 +170,26 @@ impl<'a> ErasureDatasets<'a> {
     ) -> SourceColumns {
         let mut columns = SourceColumns::new();
         for &at in read {
-            let sink = self.all.get(at).and_then(|dataset| dataset.sink);
-            let mut matched = sink
-                .map(|it| written_columns(it, source))
-                .unwrap_or_default();
-
+            let dataset = self.all.get(at);
             for field in node.schema.names() {
-                let names = matched.remove(field).unwrap_or_else(|| vec![field]);
-                let ids = names.into_iter().map(|name| (at, name.to_owned()));
-                columns.entry(field.to_owned()).or_default().extend(ids);
+                let written = dataset.and_then(|it| it.column_read_as(field, source));
+                let id = (at, written.unwrap_or(field).to_owned());
+                columns.entry(field.to_owned()).or_default().insert(id);
             }
         }
         columns
     }
 
-    fn add_upstream(&mut self, pipeline: &Pipeline, traced: &[ValueFlows]) {
+    fn add_writers(&mut self, pipeline: &Pipeline, traced: &[ValueFlows]) {
         for sink in &pipeline.sinks {
-            let (Some(at), Some(flows)) = (self.written_by(sink), traced.get(sink.input.index()))
-            else {
-                continue;
-            };
+            let flows = traced.get(sink.input.index());
+            let filled = sink.columns.iter().filter_map(|column| {
+                let flow = written_flow(flows?, column).filter(|it| !it.origins.is_empty())?;
+                Some((column.name.clone(), flow.clone()))
+            });
 
-            for column in &sink.columns {
-                let id = (at, column.name.clone());
-                let Some(flow) = written_flow(flows, column).filter(|it| !it.origins.is_empty())
-                else {
-                    self.without_upstream.insert(id);
-                    continue;
-                };
-
-                let inputs = flow.origins.iter().cloned();
-                let edges = inputs.map(|input| (input, Derivation::of(flow)));
-                self.upstream.entry(id).or_default().extend(edges);
+            if let Some(dataset) = self.written_by(sink).and_then(|at| self.all.get_mut(at)) {
+                dataset.writers.push(filled.collect());
             }
         }
     }
@@ -417,30 +421,6 @@ impl<'a> ErasureDatasets<'a> {
                 .filter(|form| Some(form) == new.form.as_ref());
         }
     }
-}
-
-/// The columns of a sink that each field of a reader's contract gets, by name, by former name or by
-/// position. Empty if that is unknown.
-fn written_columns<'a>(
-    sink: &'a SinkNode,
-    reader: &'a SourceNode,
-) -> BTreeMap<&'a str, Vec<&'a str>> {
-    let mut by_field: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let matching = SourceColumnMatch::of(
-        sink.location.record_format(),
-        reader.location.record_format(),
-    );
-
-    if let Some(binding) = &reader.contract
-        && !matches!(matching, SourceColumnMatch::Unknown)
-    {
-        for (position, column) in sink.columns.iter().enumerate() {
-            for field in matching.fields(&column.name, Some(position), &binding.contract) {
-                by_field.entry(&field.name).or_default().push(&column.name);
-            }
-        }
-    }
-    by_field
 }
 
 /// The flow of a sink's column, unless its mask leaves nothing of the value.

@@ -10,7 +10,7 @@ use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
 use super::stores::{ErasureStore, predates};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn, current_name};
 use crate::labels::{Lookup, output_layouts, source_origins};
-use crate::lineage::{ColumnId, ColumnOrigins, Derivation, Origin};
+use crate::lineage::{ColumnId, ColumnOrigins, Derivation, Origin, ValueFlow, ValueFlows};
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
 use runi_model::contract::{ForeignKey, Mask};
@@ -142,7 +142,8 @@ impl<'a> FormerLineage<'a> {
         }
 
         let mut problems = self.describe_computed(layout, sink, at, &stored, has_owners);
-        problems.extend(self.describe_replaced(&target.report.path, sink, at, &replaced));
+        let path = &target.report.path;
+        problems.extend(self.describe_replaced(layout, sink, at, &replaced, path));
         let has_computed = !problems.is_empty();
         target.report.problems.extend(problems);
 
@@ -159,10 +160,18 @@ impl<'a> FormerLineage<'a> {
         stored: &[DatasetLayout],
         has_owners: bool,
     ) -> BTreeSet<String> {
+        let has_keyless_writer = self.has_keyless_writer(search, at);
+
         let mut problems = BTreeSet::new();
         for DatasetLayout { columns, .. } in stored {
-            let is_key = |column: &StoredColumn| self.identifies_all_rows(search, sink, at, column);
-            let are_rows_identified = columns.iter().any(is_key);
+            let is_key = |column: &StoredColumn| {
+                let mut owners = search.columns.iter().filter(|it| is_owner(it));
+                owners.any(|owner| {
+                    owner.name == column.name
+                        && self.is_reliable(owner, sink, &self.former_origins_of(at, column))
+                })
+            };
+            let are_rows_identified = !has_keyless_writer && columns.iter().any(is_key);
 
             for column in columns {
                 let mut origins = self.former_origins_of(at, column);
@@ -188,42 +197,62 @@ impl<'a> FormerLineage<'a> {
         problems
     }
 
-    /// Whether a search of this column finds the subject's rows, whichever code has written them.
-    fn identifies_all_rows(
+    /// Whether one of several sinks writes values that it computes from the subject's data, but none of
+    /// the identifiers that the others write.
+    fn has_keyless_writer(&self, search: &SearchLayout, at: usize) -> bool {
+        let is_personal = |flow: &ValueFlow| {
+            Derivation::of(flow) == Derivation::Computed
+                && !flow.origins.is_disjoint(self.revealing)
+        };
+        let is_keyless = |writer: &ValueFlows| {
+            let mut owners = search.columns.iter().filter(|it| is_owner(it));
+            !owners.any(|it| writer.contains_key(&it.name)) && writer.values().any(is_personal)
+        };
+
+        let writers = self.writers(at);
+        writers.len() > 1 && writers.iter().any(is_keyless)
+    }
+
+    /// Whether a search of the column `owner` also finds the subject's rows of its `former` origins.
+    fn is_reliable(
+        &self,
+        owner: &SearchedColumn,
+        sink: &SinkNode,
+        former: &[FormerOrigin],
+    ) -> bool {
+        // An address needs no confirmation, so `--with` says nothing about values computed from it.
+        let is_key = !self.roles.is_email(owner.role.identifier);
+
+        former.iter().all(|origin| {
+            let is_confirmed = is_key && !origin.is_none && self.is_confirmed(sink, origin);
+            is_confirmed || origin.identifies_rows()
+        })
+    }
+
+    /// Like [`Self::describe_computed`], for the old versions of the table at `path`.
+    fn describe_replaced(
         &self,
         search: &SearchLayout,
         sink: &SinkNode,
         at: usize,
-        column: &StoredColumn,
-    ) -> bool {
-        let mut owners = search.columns.iter().filter(|it| is_owner(it));
-        let Some(searched) = owners.find(|it| it.name == column.name) else {
-            return false;
-        };
-
-        // An address needs no confirmation, so `--with` says nothing about values computed from it.
-        let is_key = !self.roles.is_email(searched.role.identifier);
-        let is_equivalent = |origin: &FormerOrigin| {
-            let is_confirmed = is_key && !origin.is_none && self.is_confirmed(sink, origin);
-            is_confirmed || origin.identifies_rows()
-        };
-        self.former_origins_of(at, column).iter().all(is_equivalent)
-    }
-
-    /// Like [`Self::describe_computed`], for old versions. The state does not say which columns they have.
-    fn describe_replaced(
-        &self,
-        path: &str,
-        sink: &SinkNode,
-        at: usize,
         replaced: &ColumnOrigins,
+        path: &str,
     ) -> Vec<String> {
+        let is_key = |owner: &SearchedColumn| {
+            let origins = replaced.get(&owner.name).cloned().unwrap_or_default();
+            let former = self.former_origins((at, owner.name.clone()), &origins);
+            self.is_reliable(owner, sink, &former)
+        };
+        let are_rows_identified = search.columns.iter().filter(|it| is_owner(it)).any(is_key);
+
         let describe = |(name, origins): (&String, &BTreeSet<Origin>)| {
             let (mut columns, current) = (sink.columns.iter(), current_name(sink, name));
             let is_numeric = columns.any(|it| it.name == current && it.ty.is_numeric());
 
             let former = self.former_origins((at, name.clone()), origins);
-            let origin = former.iter().find(|it| it.may_remain(is_numeric, false))?;
+            let origin = former
+                .iter()
+                .find(|it| it.may_remain(is_numeric, are_rows_identified))?;
             Some(format!(
                 "earlier versions computed `{name}` from `{}`, so Runi cannot find the person's \
                  values in them; `runi table vacuum {} --keep 0s` shows how to delete those versions",
@@ -361,10 +390,21 @@ impl<'a> FormerLineage<'a> {
             let direct = self.direct.get(&id).into_iter().flatten();
             origins.extend(direct.map(|origin| origin.through(derivation)));
 
-            let inputs = self.roles.datasets.upstream.get(&id).into_iter().flatten();
-            pending.extend(inputs.map(|(input, step)| (input.clone(), derivation.max(*step))));
+            for writer in self.writers(id.0) {
+                let Some(flow) = writer.get(&id.1) else {
+                    origins.insert(Origin::none());
+                    continue;
+                };
+                let derivation = derivation.max(Derivation::of(flow));
+                pending.extend(flow.origins.iter().map(|it| (it.clone(), derivation)));
+            }
         }
         origins
+    }
+
+    fn writers(&self, at: usize) -> &[ValueFlows] {
+        let dataset = self.roles.datasets.all.get(at);
+        dataset.map_or(&[], |it| &it.writers)
     }
 
     /// Follows a `@renamed_from` in the contract of an origin.
@@ -458,10 +498,6 @@ fn direct_origins(
                 direct.entry(id.clone()).or_default().extend(of_column);
             }
         }
-    }
-
-    for id in &datasets.without_upstream {
-        direct.entry(id.clone()).or_default().insert(Origin::none());
     }
 
     for (at, dataset) in datasets.all.iter().enumerate() {

@@ -467,6 +467,20 @@ impl DatasetLayout {
             let origins = self.replaced_origins.entry(column.clone()).or_default();
             origins.insert(origin.clone(), time);
         }
+
+        // An empty layout is unknown.
+        let is_added = |column: &&StoredColumn| {
+            !stored.columns.is_empty()
+                && !column.origins.is_empty()
+                && stored.column(&column.name).is_none()
+        };
+        for column in self.columns.iter().filter(is_added) {
+            let origins = self
+                .replaced_origins
+                .entry(column.name.clone())
+                .or_default();
+            origins.insert(NO_ORIGIN.to_owned(), time);
+        }
     }
 
     /// Like [`DatasetLayout::merged`], but the user has declared that the stored rows have the
@@ -525,7 +539,10 @@ impl DatasetLayout {
             .iter()
             .filter(|column| !written.contains(&column.name));
         for mut column in dropped.cloned() {
-            column.mark_missing();
+            let mut successors = planned.columns.iter();
+            if !successors.any(|it| it.former_names.contains(&column.name)) {
+                column.mark_missing();
+            }
             merged.columns.push(column);
         }
 
