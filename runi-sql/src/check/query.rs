@@ -149,7 +149,7 @@ fn locate_type_errors(
     text: &SqlText<'_>,
     views: &[PlannerView],
 ) -> Vec<SqlError> {
-    let Ok(query) = text.parse_query(&relations(views)) else {
+    let Ok(query) = parse_query(engine, text, views) else {
         return errors;
     };
     // Locating errors in an oversized query would take too long.
@@ -313,13 +313,31 @@ pub(crate) fn plan_query(
     plan_with_renames(engine, text, views).map(|(plan, _)| plan)
 }
 
-fn plan_with_renames(
+fn parse_query(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
     views: &[PlannerView],
-) -> Result<(LogicalPlan, Vec<RenamedColumn>), Vec<SqlError>> {
-    let query = text.parse_query(&relations(views))?;
-    reject_deep_query(&query, text)?;
+) -> Result<ast::Query, Vec<SqlError>> {
+    let plan = |part| {
+        check_syntax(engine, &part, text).ok()?;
+
+        let context = SqlContext::new(engine, views);
+        let plan = |query| {
+            let statement = ast::Statement::Query(Box::new(query));
+            context.planner().sql_statement_to_plan(statement)
+        };
+        plan_with_fallbacks(part, plan).ok()
+    };
+    text.parse_query(&relations(views), &plan)
+}
+
+/// Rejects the syntax that must not reach the planner.
+fn check_syntax(
+    engine: &DataFusionEngine,
+    query: &ast::Query,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
+    reject_deep_query(query, text)?;
 
     let mut rules = QueryRules {
         text,
@@ -327,9 +345,20 @@ fn plan_with_renames(
         errors: Vec::new(),
     };
     let _ = query.visit(&mut rules);
-    if !rules.errors.is_empty() {
-        return Err(rules.errors);
+    if rules.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(rules.errors)
     }
+}
+
+fn plan_with_renames(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[PlannerView],
+) -> Result<(LogicalPlan, Vec<RenamedColumn>), Vec<SqlError>> {
+    let query = parse_query(engine, text, views)?;
+    check_syntax(engine, &query, text)?;
 
     let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
     let known = KnownNames {
@@ -368,6 +397,14 @@ fn plan_ast(
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
     };
 
+    plan_with_fallbacks(query, plan)
+}
+
+/// If `plan` fails, tries the equivalent queries that avoid DataFusion's limitations.
+fn plan_with_fallbacks(
+    query: ast::Query,
+    plan: impl Fn(ast::Query) -> Result<LogicalPlan>,
+) -> Result<LogicalPlan> {
     let query = with_unnested_sort_keys(&query).unwrap_or(query);
     plan(query.clone()).or_else(|error| {
         let outer = with_outer_columns(&query);

@@ -12,7 +12,7 @@ use super::grammar::prepare_tokens;
 use super::lambdas::{NameCase, rename_parameters, replace_lists_of_parameters};
 use super::named_windows::extend_windows;
 use super::nesting::{reject_long_chains, reject_many_copies};
-use super::resolve::{Relation, resolve_names};
+use super::resolve::{PlanProbe, Relation, resolve_names};
 use super::template::Expander;
 use crate::messages::{lower_first, not_allowed, syntax};
 use datafusion::sql::sqlparser::ast;
@@ -161,7 +161,11 @@ impl<'a> SqlText<'a> {
     }
 
     /// Parses one `select` or `with` that can read `views`. Text after it is an error.
-    pub(crate) fn parse_query(&self, views: &[Relation]) -> Result<ast::Query, Vec<SqlError>> {
+    pub(crate) fn parse_query(
+        &self,
+        views: &[Relation],
+        plan: PlanProbe<'_>,
+    ) -> Result<ast::Query, Vec<SqlError>> {
         if let Some((word, range)) = self.first_word()
             && !matches!(
                 word.keyword,
@@ -190,14 +194,25 @@ impl<'a> SqlText<'a> {
         let mut expander = Expander::new(self);
         unchain_calls(&mut query);
         rename_parameters(&mut query, NameCase::Ignored);
-        resolve_names(&mut query, views, &mut expander).map_err(|error| vec![*error])?;
+        let plan_resolved = |part| plan(self.standardize(part, &mut Expander::new(self)).ok()?);
+        resolve_names(&mut query, views, &plan_resolved, &mut expander)
+            .map_err(|error| vec![*error])?;
+        self.standardize(*query, &mut expander)
+    }
+
+    /// Rewrites a query whose names are resolved into the form that the planner reads correctly.
+    fn standardize(
+        &self,
+        mut query: ast::Query,
+        expander: &mut Expander<'_>,
+    ) -> Result<ast::Query, Vec<SqlError>> {
         extend_windows(&mut query);
         correct_names(&mut query);
-        apply_standard(&mut *query, &mut expander)?;
-        reject_many_copies(query.as_ref(), self)?;
+        apply_standard(&mut query, expander)?;
+        reject_many_copies(&query, self)?;
         replace_lists_of_parameters(&mut query);
         merge_common_columns(&mut query, self)?;
-        Ok(*query)
+        Ok(query)
     }
 
     /// The byte range of a span; `None` if the parser did not record it.

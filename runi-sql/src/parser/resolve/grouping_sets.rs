@@ -1,80 +1,68 @@
 //! Keeps the keys of grouping sets apart if they are output columns with the same expression.
 //!
 //! In PostgreSQL and DuckDB, `select x as a, x as b … group by a, rollup(b)` has two keys, so `b` can be
-//! null while `a` is not. The planner identifies a key by its expression, and would merge them.
+//! null while `a` is not. The planner identifies a key by its planned expression, and would merge them.
+//! Only the planner knows which spellings are equivalent, so this module asks it.
 
 use super::Resolver;
-use super::scope::{Relation, Scope, quoted};
+use super::expressions::Aliases;
+use super::scope::{Scope, quoted, respell};
 use crate::parser::template::{Rewritten, take};
+use datafusion::logical_expr::{Expr as PlannedExpr, LogicalPlan};
+use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, Expr, GroupByExpr, Ident, SelectItem, Spanned, visit_expressions_mut,
+    Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, Spanned, TableWithJoins, With,
+    visit_expressions,
 };
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 
+/// DataFusion's limit. It also bounds the number of comparisons.
+const KEYS_MAX: usize = 64;
+
 /// The keys of a `group by` with grouping sets, as the select list is resolved from left to right.
-#[derive(Default)]
-pub(super) struct GroupingKeys {
-    /// As written. Empty without grouping sets.
-    written: Vec<Key>,
-    /// The output columns that are keys so far, with their canonical expressions.
-    grouped: Vec<Key>,
+pub(super) struct GroupingKeys<'s> {
+    /// The keys that are the position or the alias of an output column.
+    references: Vec<Expr>,
+    /// The other keys. Each refers to the first output column with its expression.
+    expressions: Vec<Candidate>,
+    /// The output columns so far, and whether one of the `references` refers to each.
+    outputs: Vec<(Candidate, bool)>,
+    planned: PlannedExprs<'s>,
 }
 
-struct Key {
+/// Caches the planned form of expressions over the tables `from`.
+struct PlannedExprs<'s> {
+    from: &'s [TableWithJoins],
+    /// `None` for an expression that cannot be planned on its own.
+    by_syntax: HashMap<Expr, Option<PlannedExpr>>,
+}
+
+/// A resolved expression that may be a key.
+struct Candidate {
     expr: Expr,
-    /// Whether a grouping set can omit it.
-    is_optional: bool,
+    /// `expr` before it was changed to differ from an earlier key.
+    original: Expr,
+    /// The names of the input columns that it reads.
+    inputs: BTreeSet<String>,
 }
 
-impl GroupingKeys {
-    pub(super) fn of(group_by: &GroupByExpr) -> Self {
-        let GroupByExpr::Expressions(parts, _) = group_by else {
-            return Self::default();
-        };
-        if parts.iter().all(|part| sets_of(part).is_none()) {
-            return Self::default();
+impl Candidate {
+    fn new(expr: Expr, scope: Option<&Scope>) -> Self {
+        Self {
+            inputs: input_columns(&expr, scope),
+            original: expr.clone(),
+            expr,
         }
-
-        let mut keys = Self::default();
-        let mut add = |expr: &Expr, is_optional| {
-            let expr = unnested(expr).clone();
-            keys.written.push(Key { expr, is_optional });
-        };
-        for part in parts {
-            match sets_of(part) {
-                Some(sets) => sets.iter().flatten().for_each(|key| add(key, true)),
-                None => add(part, false),
-            }
-        }
-        keys
     }
 
-    /// Adds the output column at the 1-based `position`. If it is a key that must differ from an
-    /// earlier one, returns the number of earlier keys with its expression, and otherwise zero.
-    fn add(&mut self, scope: &Scope, position: usize, name: &str, value: &Expr) -> usize {
-        let expr = canonical(value, scope);
-        let twins = Vec::from_iter(self.grouped.iter().filter(|key| key.expr == expr));
-
-        let refers_to_column = |key: &&Key| match &key.expr {
-            Expr::Value(literal) => literal.to_string() == position.to_string(),
-            Expr::Identifier(alias) if input_count(scope, alias) == 0 => {
-                alias.value.eq_ignore_ascii_case(name)
-            }
-            // An expression refers to the first output column that has it.
-            other => twins.is_empty() && canonical(other, scope) == expr,
-        };
-        let references = Vec::from_iter(self.written.iter().filter(refers_to_column));
-        if references.is_empty() {
-            return 0;
-        }
-
-        let is_optional = references.iter().any(|key| key.is_optional);
-        let may_differ = is_optional || twins.iter().any(|key| key.is_optional);
-        let count = if may_differ { twins.len() } else { 0 };
-
-        self.grouped.push(Key { expr, is_optional });
-        count
+    fn is_changed(&self) -> bool {
+        self.expr != self.original
     }
+}
+
+pub(super) fn has_grouping_sets(group_by: &GroupByExpr) -> bool {
+    matches!(group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| sets_of(key).is_some()))
 }
 
 /// Turns `group by (a, b), c` into `group by a, b, c`. The planner would group by a struct. An empty
@@ -95,49 +83,211 @@ pub(super) fn flatten_tuples(group_by: &mut GroupByExpr) {
 }
 
 impl Resolver<'_, '_> {
-    /// Gives a resolved select item an expression of its own, if an earlier key has the same one. The
-    /// item has the output columns `names`, and follows `preceding` others.
+    /// The keys of a `select` whose tables are resolved. `None` if it has no grouping sets.
+    pub(super) fn grouping_keys<'s>(
+        &mut self,
+        group_by: &GroupByExpr,
+        from: &'s [TableWithJoins],
+    ) -> Rewritten<Option<GroupingKeys<'s>>> {
+        let (GroupByExpr::Expressions(parts, _), true) = (group_by, has_grouping_sets(group_by))
+        else {
+            return Ok(None);
+        };
+
+        let mut keys = GroupingKeys {
+            references: Vec::new(),
+            expressions: Vec::new(),
+            outputs: Vec::new(),
+            planned: PlannedExprs {
+                from,
+                by_syntax: HashMap::new(),
+            },
+        };
+        let written = parts.iter().flat_map(|part| match sets_of(part) {
+            Some(sets) => sets.iter().flatten().collect(),
+            None => vec![part],
+        });
+
+        for key in written.map(unnested) {
+            let is_input = |name: &Ident| {
+                let scope = self.scopes.last();
+                scope.is_some_and(|it| respell(&mut name.clone(), it.columns()))
+            };
+            let is_reference = match key {
+                Expr::Value(_) => true,
+                Expr::Identifier(name) => !is_input(name),
+                _ => false,
+            };
+            if is_reference {
+                keys.references.push(key.clone());
+                continue;
+            }
+
+            // Each level of subqueries doubles the work, so these copies count toward the limit.
+            let mut resolved = if has_subquery(key) {
+                self.expander.duplicate(key)?
+            } else {
+                key.clone()
+            };
+            self.expressions(&mut resolved, Aliases::None)?;
+            keys.expressions
+                .push(Candidate::new(resolved, self.scopes.last()));
+        }
+        Ok(Some(keys))
+    }
+
+    /// Gives a resolved select item an expression of its own, if it is a key and an earlier key has
+    /// the same one. The item has the output columns `names`.
     pub(super) fn separate_grouping_key(
         &mut self,
-        keys: &mut GroupingKeys,
+        keys: &mut GroupingKeys<'_>,
         item: &mut SelectItem,
         names: &[String],
-        preceding: usize,
     ) -> Rewritten<()> {
-        let Some(scope) = self.scopes.last().filter(|_| !keys.written.is_empty()) else {
-            return Ok(());
-        };
         let span = item.span();
-
         let (SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. }) = item
         else {
-            for (position, name) in (preceding + 1..).zip(names) {
-                if keys.add(scope, position, name, &Expr::Identifier(quoted(name))) > 0 {
-                    let message = format!("`{name}` repeats an earlier key of the grouping sets");
-                    let help = "list the columns instead of `*`";
-                    return self.expander.reject(span, message, help);
-                }
+            // All other stars are expanded, or fail in the planner.
+            if names.iter().any(String::is_empty) {
+                let message = "with grouping sets, `*` cannot select a column without a name";
+                let help = "give each column of the subquery an alias";
+                return self.expander.reject(span, message, help);
             }
             return Ok(());
         };
 
         let name = names.first().map_or("", String::as_str);
-        let twins = keys.add(scope, preceding + 1, name, value);
-        for _ in 0..twins {
-            let template = "coalesce($value, null)";
-            *value = self.expander.expr(template, span, &[("value", &*value)])?;
+        let position = (keys.outputs.len() + 1).to_string();
+        let is_referenced = keys.references.iter().any(|key| match key {
+            Expr::Identifier(alias) => alias.value.eq_ignore_ascii_case(name),
+            literal => literal.to_string().trim_start_matches('0') == position,
+        });
+
+        let referenced = keys.outputs.iter().filter(|(_, is_key)| *is_key);
+        if is_referenced && referenced.count() == KEYS_MAX {
+            let message = format!("grouping sets can have at most {KEYS_MAX} keys");
+            let help = "group by an ID, and join its other columns afterward";
+            return self.expander.reject(span, message, help);
         }
 
-        if twins > 0
-            && !name.is_empty()
-            && let SelectItem::UnnamedExpr(expr) = item
-        {
-            *item = SelectItem::ExprWithAlias {
-                expr: take(expr),
-                alias: quoted(name),
-            };
+        let mut output = Candidate::new(value.clone(), self.scopes.last());
+        self.reject_ambiguous_expression(keys, &output)?;
+
+        let mut nulls = String::new();
+        while is_referenced && self.repeats_key(keys, &output) {
+            nulls.push_str(", null");
+            let template = format!("coalesce($value{nulls})");
+            output.expr = self.expander.expr(&template, span, &[("value", &*value)])?;
+        }
+
+        if output.is_changed() {
+            value.clone_from(&output.expr);
+            if let (SelectItem::UnnamedExpr(expr), false) = (&mut *item, name.is_empty()) {
+                let (expr, alias) = (take(expr), quoted(name));
+                *item = SelectItem::ExprWithAlias { expr, alias };
+            }
+        }
+
+        keys.outputs.push((output, is_referenced));
+        Ok(())
+    }
+
+    /// Rejects a key that is spelled like the output column `value`, but equivalent to an earlier one.
+    /// Databases disagree on which spellings are equivalent, and thus on the column that it refers to.
+    fn reject_ambiguous_expression(
+        &mut self,
+        keys: &mut GroupingKeys<'_>,
+        value: &Candidate,
+    ) -> Rewritten<()> {
+        let Some(key) = keys.expressions.iter().find(|it| it.expr == value.expr) else {
+            return Ok(());
+        };
+
+        let mut earlier = keys.outputs.iter().map(|(output, _)| output);
+        let is_first_use = earlier.clone().all(|it| it.original != value.expr);
+        if is_first_use && earlier.any(|it| self.are_equal(&mut keys.planned, value, it)) {
+            let message =
+                "this key is ambiguous, because several output columns are equivalent to it";
+            let help = "group by the alias or the position of one of them";
+            return self.expander.reject(key.expr.span(), message, help);
         }
         Ok(())
+    }
+
+    /// Whether an earlier output column is a key, and has the same expression as `value`.
+    fn repeats_key(&mut self, keys: &mut GroupingKeys<'_>, value: &Candidate) -> bool {
+        let mut equals_value = |other| self.are_equal(&mut keys.planned, value, other);
+
+        let is_written = keys.expressions.iter().any(&mut equals_value);
+        let mut earlier = keys.outputs.iter();
+        is_written && value.is_changed()
+            || earlier.any(|(output, is_key)| (is_written || *is_key) && equals_value(output))
+    }
+
+    /// Whether the planner takes both for the same expression.
+    fn are_equal(
+        &mut self,
+        planned: &mut PlannedExprs<'_>,
+        one: &Candidate,
+        other: &Candidate,
+    ) -> bool {
+        if one.inputs != other.inputs && one.inputs.is_disjoint(&other.inputs) {
+            return false;
+        }
+
+        let [first, second] = [one, other].map(|candidate| {
+            let entry = planned.by_syntax.entry(candidate.expr.clone());
+            let plan = || self.plan_expr(&candidate.expr, planned.from);
+            entry.or_insert_with(plan).clone()
+        });
+        if first.is_some() || second.is_some() {
+            return first == second;
+        }
+
+        if one.original != other.original {
+            self.incomparable_key.get_or_insert(one.original.span());
+        }
+        one.expr == other.expr
+    }
+
+    /// Rejects a resolved query in which two keys may have been merged. If it is invalid anyway, the
+    /// planner has the better message.
+    pub(super) fn reject_incomparable_keys(&self, query: &Query) -> Rewritten<()> {
+        match self.incomparable_key {
+            Some(span) if (self.plan)(query.clone()).is_some() => {
+                let message = "in a correlated or recursive query, two keys of grouping sets \
+                     cannot be expressions over the same column";
+                let help = "compute the keys in a subquery, and group by its columns";
+                self.expander.reject(span, message, help)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Plans `select expr from …` with the common tables in scope. `None` if that fails, as it does
+    /// for a column of an outer query.
+    fn plan_expr(&mut self, expr: &Expr, from: &[TableWithJoins]) -> Option<PlannedExpr> {
+        let mut query = self.expander.query("select 1", expr.span(), &[]).ok()?;
+        let SetExpr::Select(select) = &mut *query.body else {
+            return None;
+        };
+        select.from = from.to_vec();
+        select.projection = vec![SelectItem::ExprWithAlias {
+            expr: expr.clone(),
+            alias: quoted("key"),
+        }];
+
+        let definitions = self.ctes.iter().filter_map(|it| it.definition.clone());
+        query.with = Some(With {
+            with_token: AttachedToken::empty(),
+            recursive: self.ctes.iter().any(|it| it.is_recursive),
+            cte_tables: definitions.collect(),
+        });
+
+        let LogicalPlan::Projection(projection) = (self.plan)(*query)? else {
+            return None;
+        };
+        projection.expr.into_iter().next().map(PlannedExpr::unalias)
     }
 }
 
@@ -155,69 +305,28 @@ fn unnested(mut expr: &Expr) -> &Expr {
     expr
 }
 
-fn input_count(scope: &Scope, name: &Ident) -> usize {
-    let columns = scope.merged_columns().into_iter();
-    columns
-        .filter(|column| column.eq_ignore_ascii_case(&name.value))
-        .count()
+fn has_subquery(expr: &Expr) -> bool {
+    let found = visit_expressions(expr, |part| match part {
+        Expr::Subquery(_) | Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
 }
 
-/// Whether `column` alone means `table.column`. A column of `using` is that of the first table.
-fn is_default_table(scope: &Scope, table: &Ident, column: &Ident) -> bool {
-    let has_column = |relation: &&Relation| {
-        let mut names = relation.columns.iter();
-        names.any(|name| name.eq_ignore_ascii_case(&column.value))
-    };
-    let first = scope.relations.iter().find(has_column);
-
-    input_count(scope, column) == 1
-        && first.is_some_and(|relation| relation.name.eq_ignore_ascii_case(&table.value))
-}
-
-/// An expression without the differences in spelling that the planner ignores.
-fn canonical(expr: &Expr, scope: &Scope) -> Expr {
-    let plain = |name: &str| Ident::new(name.to_lowercase());
-
-    let mut expr = expr.clone();
-    let _ = visit_expressions_mut(&mut expr, |part| {
+/// The columns of `scope` whose names occur in a resolved expression.
+pub(super) fn input_columns(expr: &Expr, scope: Option<&Scope>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let _ = visit_expressions(expr, |part| {
         match part {
-            Expr::Nested(inner) => *part = take(inner),
-            Expr::Identifier(name) => *name = plain(&name.value),
-            Expr::CompoundIdentifier(names) => {
-                if let [table, column] = names.as_slice()
-                    && is_default_table(scope, table, column)
-                {
-                    *part = Expr::Identifier(plain(&column.value));
-                }
-            }
-            Expr::Function(call) => call.name = vec![plain(&call.name.to_string())].into(),
-            Expr::Cast {
-                kind, data_type, ..
-            } => {
-                if *kind == CastKind::DoubleColon {
-                    *kind = CastKind::Cast;
-                }
-                canonicalize_type(data_type);
+            Expr::Identifier(name) => names.extend([name.value.clone()]),
+            Expr::CompoundIdentifier(parts) => {
+                names.extend(parts.iter().map(|name| name.value.clone()))
             }
             _ => {}
         }
         ControlFlow::<()>::Continue(())
     });
-    expr
-}
 
-fn canonicalize_type(ty: &mut DataType) {
-    use DataType as T;
-
-    *ty = match ty {
-        T::Int2(_) => T::SmallInt(None),
-        T::Integer(_) | T::Int4(_) => T::Int(None),
-        T::Int8(_) => T::BigInt(None),
-        T::Float4 => T::Real,
-        T::Float8 | T::Double(_) => T::DoublePrecision,
-        T::Numeric(digits) => T::Decimal(*digits),
-        T::Bool => T::Boolean,
-        T::String(_) | T::Varchar(None) => T::Text,
-        _ => return,
-    };
+    let columns = scope.into_iter().flat_map(Scope::columns);
+    columns.filter(|it| names.contains(*it)).cloned().collect()
 }

@@ -22,32 +22,41 @@ pub(super) use tables::constraint_of;
 
 use super::corrections::written_name;
 use super::template::{Expander, Rewritten, take};
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     Cte, Distinct, ExcludeSelectItem, Expr, GroupByExpr, Ident, ObjectName, ObjectNamePart,
     OrderByExpr, OrderByKind, Query, Select, SelectFlavor, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, SetOperator, SetQuantifier, Spanned, Value,
     WildcardAdditionalOptions, With,
 };
+use datafusion::sql::sqlparser::tokenizer::Span;
 use expressions::Aliases;
-use grouping_sets::{GroupingKeys, flatten_tuples};
+use grouping_sets::{flatten_tuples, input_columns};
 use scope::{Scope, respell};
 use std::collections::HashMap;
+
+/// Plans a query that is built from parts of the current one. `None` if it is invalid.
+pub(crate) type PlanProbe<'a> = &'a dyn Fn(Query) -> Option<LogicalPlan>;
 
 /// Resolves the names of a query that can read `views`.
 pub(super) fn resolve_names(
     query: &mut Query,
     views: &[Relation],
+    plan: PlanProbe<'_>,
     expander: &mut Expander<'_>,
 ) -> Rewritten<()> {
     let mut resolver = Resolver {
         expander,
         views,
+        plan,
         ctes: Vec::new(),
         scopes: Vec::new(),
         schemas: HashMap::new(),
         generated_names: 0,
+        incomparable_key: None,
     };
-    resolver.query(query).map(drop)
+    resolver.query(query)?;
+    resolver.reject_incomparable_keys(query)
 }
 
 /// A `with` query.
@@ -55,17 +64,23 @@ struct CommonTable {
     relation: Relation,
     /// Its name for the planner, which rejects one that hides another.
     unique_name: String,
+    /// `None` while its own recursive term is resolved.
+    definition: Option<Cte>,
+    is_recursive: bool,
 }
 
 struct Resolver<'r, 't> {
     expander: &'r mut Expander<'t>,
     views: &'r [Relation],
+    plan: PlanProbe<'r>,
     /// Innermost last, like `scopes`.
     ctes: Vec<CommonTable>,
     scopes: Vec<Scope>,
     /// The schema with which each table was qualified. Both are in lower case.
     schemas: HashMap<String, String>,
     generated_names: usize,
+    /// A key of grouping sets that could not be planned for a comparison with another one.
+    incomparable_key: Option<Span>,
 }
 
 impl Resolver<'_, '_> {
@@ -126,10 +141,6 @@ impl Resolver<'_, '_> {
             if outer.any(|it| it.relation.name == relation.name) {
                 cte.alias.name.value = self.generate_name(&relation.name);
             }
-            self.ctes.push(CommonTable {
-                relation,
-                unique_name: cte.alias.name.value.clone(),
-            });
 
             // The planner would drop the `order by` and `limit` of a union.
             if with.recursive {
@@ -139,6 +150,13 @@ impl Resolver<'_, '_> {
                 let query = std::mem::replace(&mut cte.query, parenthesized);
                 *cte.query.body = SetExpr::Query(query);
             }
+
+            self.ctes.push(CommonTable {
+                relation,
+                unique_name: cte.alias.name.value.clone(),
+                definition: Some(cte.clone()),
+                is_recursive: false,
+            });
         }
         Ok(())
     }
@@ -173,8 +191,15 @@ impl Resolver<'_, '_> {
         self.ctes.push(CommonTable {
             relation,
             unique_name: cte.alias.name.value.clone(),
+            definition: None,
+            is_recursive: true,
         });
-        self.set_expr(right, &mut []).map(drop)
+        self.set_expr(right, &mut [])?;
+
+        if let Some(own) = self.ctes.last_mut() {
+            own.definition = Some(cte.clone());
+        }
+        Ok(())
     }
 
     /// The first term decides the types, and that of `0.0` has no room for a running total.
@@ -262,14 +287,16 @@ impl Resolver<'_, '_> {
 
         let mut columns = Vec::new();
         let mut aliases = Vec::new();
-        let mut grouping_keys = GroupingKeys::of(&select.group_by);
+        let mut grouping_keys = self.grouping_keys(&select.group_by, &select.from)?;
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
                 self.unnest_sets(expr)?;
             }
 
             let names = self.select_item(item, &aliases)?;
-            self.separate_grouping_key(&mut grouping_keys, item, &names, columns.len())?;
+            if let Some(keys) = &mut grouping_keys {
+                self.separate_grouping_key(keys, item, &names)?;
+            }
             columns.extend(names);
 
             if let SelectItem::ExprWithAlias { expr, alias } = item {
@@ -360,13 +387,18 @@ impl Resolver<'_, '_> {
         )
     }
 
-    /// Replaces the alias of a number by its position. The planner would take the number for one.
+    /// Replaces the alias of a constant by its position. The planner would take a number for one.
     fn number_constant_group(&self, key: &mut Expr, items: &[SelectItem], columns: &[String]) {
         let Expr::Identifier(name) = &*key else {
             return;
         };
         let mut inputs = self.scopes.last().into_iter().flat_map(Scope::columns);
-        let is_constant = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr: Expr::Value(_), alias } if alias.value == name.value);
+        let is_constant = |item: &SelectItem| match item {
+            SelectItem::ExprWithAlias { expr, alias } => {
+                alias.value == name.value && input_columns(expr, self.scopes.last()).is_empty()
+            }
+            _ => false,
+        };
 
         if items.iter().any(is_constant)
             && !inputs.any(|column| *column == name.value)

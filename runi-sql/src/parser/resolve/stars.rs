@@ -1,6 +1,8 @@
 //! Expands DuckDB's [star expressions](https://duckdb.org/docs/stable/sql/expressions/star) that the planner
-//! lacks: `columns(…)`, `* rename`, and `* exclude` or `* replace` over a join with `using`.
+//! lacks: `columns(…)`, `* rename`, and `* exclude` or `* replace` over a join with `using`. With
+//! grouping sets, it also expands a plain `*`, because each of its columns can be a key.
 
+use super::grouping_sets::has_grouping_sets;
 use super::scope::{Scope, quoted, respell};
 use super::{Resolver, single_ident, wildcard};
 use crate::parser::row_comparisons::balanced;
@@ -17,6 +19,8 @@ use std::ops::ControlFlow;
 impl Resolver<'_, '_> {
     /// The tables of the `select` must be in the innermost scope.
     pub(super) fn expand_stars(&mut self, select: &mut Select) -> Rewritten<()> {
+        let expands_all = has_grouping_sets(&select.group_by);
+
         for mut item in std::mem::take(&mut select.projection) {
             let expanded = match &mut item {
                 SelectItem::UnnamedExpr(expr) => self.for_each_column(expr)?.map(named),
@@ -26,11 +30,15 @@ impl Resolver<'_, '_> {
                         |(name, expr): (String, Expr)| (alias.value.replace("\\0", &name), expr);
                     copies.map(|copies| named(copies.into_iter().map(rename).collect()))
                 }
-                SelectItem::Wildcard(options) => self.star_items(None, options)?,
+                SelectItem::Wildcard(options) => self.star_items(None, options, expands_all)?,
                 SelectItem::QualifiedWildcard(
                     SelectItemQualifiedWildcardKind::ObjectName(table),
                     options,
-                ) => self.star_items(single_ident(table), options)?,
+                ) => {
+                    let table = single_ident(table);
+                    let expands_all = expands_all && table.is_some();
+                    self.star_items(table, options, expands_all)?
+                }
                 _ => None,
             };
             select
@@ -93,19 +101,25 @@ impl Resolver<'_, '_> {
         self.expander.reject(span, message, help)
     }
 
-    /// The items of a `*` that the planner cannot expand. `None` for any other.
+    /// The items of a `*` that the planner cannot expand or, with `expands_all`, of any whose columns
+    /// are known. `None` for any other.
     fn star_items(
         &self,
         mut table: Option<&mut Ident>,
         options: &mut WildcardAdditionalOptions,
+        expands_all: bool,
     ) -> Rewritten<Option<Vec<SelectItem>>> {
         let Some(scope) = self.scopes.last() else {
             return Ok(None);
         };
+        let is_plain = options.opt_rename.is_none() && options.opt_replace.is_none();
         let mut renames = match options.opt_rename.take() {
             Some(RenameSelectItem::Single(rename)) => vec![rename],
             Some(RenameSelectItem::Multiple(renames)) => renames,
             None if table.is_none() && modifies_using_join(scope, options) => Vec::new(),
+            None if expands_all && has_known_columns(scope, table.as_deref(), options) => {
+                Vec::new()
+            }
             None => return Ok(None),
         };
 
@@ -136,13 +150,51 @@ impl Resolver<'_, '_> {
             let renamed = renames.iter().find(|it| it.ident.value == *name);
             (renamed.map_or(name, |it| &it.alias.value).clone(), value)
         };
-        Ok(Some(named(columns.iter().enumerate().map(item).collect())))
+        let items = columns.iter().enumerate().map(item);
+
+        // Without an alias, a column keeps its table, which a sort key such as `grouping(id)` needs.
+        if is_plain && expands_all {
+            let unnamed = items.map(|(_, value)| SelectItem::UnnamedExpr(value));
+            return Ok(Some(unnamed.collect()));
+        }
+        Ok(Some(named(items.collect())))
     }
 }
 
 /// Whether a `*` excludes or replaces columns of a join with `using`. The planner would then return
-/// a common column once for each table. An unknown name is left for the planner to report.
+/// a common column once for each table.
 fn modifies_using_join(scope: &Scope, options: &WildcardAdditionalOptions) -> bool {
+    !scope.common.is_empty()
+        && !modified_columns(options).is_empty()
+        && has_known_columns(scope, None, options)
+}
+
+/// Whether all columns that a `*` selects or modifies have a known name. An unknown name is left for
+/// the planner to report.
+fn has_known_columns(
+    scope: &Scope,
+    table: Option<&Ident>,
+    options: &WildcardAdditionalOptions,
+) -> bool {
+    let columns: Vec<&String> = match table {
+        Some(table) => {
+            let relation = scope.relation(&mut table.clone());
+            relation.into_iter().flat_map(|it| &it.columns).collect()
+        }
+        None => scope.columns().collect(),
+    };
+    let is_column = |name: Option<Ident>| {
+        name.is_some_and(|mut name| respell(&mut name, columns.iter().copied()))
+    };
+
+    options.opt_ilike.is_none()
+        && !columns.is_empty()
+        && !columns.iter().any(|name| name.is_empty())
+        && modified_columns(options).into_iter().all(is_column)
+}
+
+/// The columns that a `*` excludes or replaces. `None` stands for a qualified name.
+fn modified_columns(options: &WildcardAdditionalOptions) -> Vec<Option<Ident>> {
     let mut excluded = match options.opt_exclude.clone() {
         Some(ExcludeSelectItem::Single(name)) => vec![name],
         Some(ExcludeSelectItem::Multiple(names)) => names,
@@ -159,13 +211,7 @@ fn modifies_using_join(scope: &Scope, options: &WildcardAdditionalOptions) -> bo
         .collect();
     names.extend(excepted.cloned().map(Some));
     names.extend(replaced.map(|it| Some(it.column_name.clone())));
-
-    let is_column =
-        |name: Option<Ident>| name.is_some_and(|mut name| respell(&mut name, scope.columns()));
-    !scope.common.is_empty()
-        && !names.is_empty()
-        && !scope.columns().any(String::is_empty)
-        && names.into_iter().all(is_column)
+    names
 }
 
 /// Refers to a column of `*`, which has `repetition` earlier columns of the same name.
