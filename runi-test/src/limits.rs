@@ -7,10 +7,12 @@ use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::FileReader;
 use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
-use runi_model::ir::Pipeline;
+use runi_model::ir::{Pipeline, PluginProgram};
 use runi_model::record::RunRecord;
+use runi_plugin::PluginHost;
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -32,6 +34,8 @@ pub(crate) fn run_limited(
     options: &RunOptions,
     directory: &Path,
 ) -> Result<RunRecord, CaptureError> {
+    compile_components(pipeline);
+
     let started = Instant::now();
     let (done, ended) = channel::<()>();
     let outcome = std::thread::scope(|scope| {
@@ -57,6 +61,16 @@ pub(crate) fn run_limited(
         Some(EngineError::Interrupted) => Err(CaptureError::TooLarge),
         Some(error) => Err(error.into()),
         None => Ok(outcome.record),
+    }
+}
+
+/// Fills the cache of WebAssembly components, so that compiling them does not count as run time.
+fn compile_components(pipeline: &Pipeline) {
+    for plugin in pipeline.plugins() {
+        if matches!(plugin.program, PluginProgram::Component(_)) {
+            // The run reports the error, with its location.
+            let _ = PluginHost::new(Arc::clone(plugin)).prepare();
+        }
     }
 }
 

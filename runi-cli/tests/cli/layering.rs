@@ -78,6 +78,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "runi-test",
         &[
             "runi-model",
+            "runi-plugin",
             "runi-io",
             "runi-formats",
             "runi-connectors",

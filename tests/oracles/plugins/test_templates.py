@@ -134,6 +134,7 @@ def test_template(runi, language, url, tmp_path):
             check=True,
             env={**os.environ, "CARGO_TERM_QUIET": "true"},
         )
+    run("test")
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts/person.contract").write_text(CONTRACT)
     (tmp_path / "features/people.dsl").write_text(FEATURE)
@@ -163,10 +164,6 @@ def test_template(runi, language, url, tmp_path):
     assert len(Server.received) >= 2 and all(
         sent == (Server.received[0][0], best) for sent in Server.received
     ), Server.received
-
-    # The runs have cached the compiled component. In a debug build, compiling it can exceed
-    # the time limit of a test.
-    run("test", says="2 passed")
 
     if language == "python":
         replace(
