@@ -1649,21 +1649,19 @@ const IN_WHO: &str = "the person may be in the column `who`";
 
 #[test]
 fn a_column_that_used_to_have_an_identifier_is_searched_for_it() {
-    let encrypted = (
-        "string  @mask(encrypt)",
-        "email",
-        "cast(age as string)",
-        ANN,
-    );
-    let key = ("int64", "id", "age", "Customer.id=7");
+    let encrypted = ("string  @mask(encrypt)", "email", "cast(age as string)");
+    let key = ("int64", "id", "age");
 
-    for (rules, before, after, subject) in [encrypted, key] {
+    for ((rules, before, after), subject, stranger) in [
+        (encrypted, ANN, "Customer.email=eve@example.com"),
+        (key, "Customer.id=7", "Customer.id=9"),
+    ] {
         let shop = Repurposed::new(rules, APPENDED_WHO);
         shop.change(before, after);
 
         shop.erase(subject).exits(1).stdout_has(&[IN_WHO]);
         assert_eq!(shop.space.table("out/who").len(), 2);
-        shop.erase("Customer.id=9").exits(0);
+        shop.erase(stranger).exits(0);
     }
 }
 
@@ -1773,6 +1771,202 @@ fn values_that_were_computed_from_the_subject_are_reported_until_reload_and_vacu
         shop.space.runi(&VACUUM_WHO).exits(0);
         shop.erase(ANN).exits(0);
     }
+}
+
+const READABLE_NAME: &str = "string  @pii(name) @access(support)";
+
+impl Repurposed {
+    /// Turns `email` into a sensitive field that is not an identifier.
+    fn with_names(self) -> Self {
+        self.space
+            .write("contracts/shop.contract", Self::customer(READABLE_NAME));
+        self
+    }
+
+    /// A `Customer` whose `email` has the given rules. Without any, it lacks that field.
+    fn customer(email: &str) -> String {
+        let name = if email.is_empty() { "" } else { "email" };
+        format!("Contract: Customer\n  @key(id)\n  id  int64  @required\n  {name}  {email}\n")
+    }
+}
+
+#[test]
+fn former_personal_data_without_a_key_is_reported_even_after_its_field_is_removed() {
+    for (before, verb) in [("email", "filled"), ("md5(email)", "computed")] {
+        for sink in [APPENDED_WHO, OVERWRITTEN_WHO] {
+            let shop = Repurposed::new(READABLE_NAME, sink).with_names();
+            shop.change(before, "'nobody'");
+
+            let problem = format!("{verb} `who` from `Customer.email`");
+            shop.erase("Customer.id=7").exits(1).stdout_has(&[&problem]);
+
+            shop.space
+                .write("contracts/shop.contract", Repurposed::customer(""));
+            shop.erase("Customer.id=7").exits(1).stdout_has(&[&problem]);
+        }
+    }
+}
+
+#[test]
+fn a_removed_field_that_was_not_sensitive_is_not_reported() {
+    let shop = Repurposed::new("string", APPENDED_WHO);
+    let write = |email| {
+        let contract = Repurposed::customer(email);
+        shop.space.write("contracts/shop.contract", contract);
+    };
+    write("string");
+    shop.change("md5(email)", "'nobody'");
+
+    write("");
+
+    shop.erase("Customer.id=7").exits(0);
+}
+
+#[test]
+fn a_sensitive_field_is_only_reported_in_rows_from_before_the_key() {
+    let with_key = format!("{READABLE_NAME}\n  id  int64");
+
+    for sink in [APPENDED_WHO, OVERWRITTEN_WHO] {
+        for (rules, before, code) in [
+            (READABLE_NAME, "email", 1),
+            (with_key.as_str(), "id, email", 0),
+        ] {
+            let shop = Repurposed::new(rules, sink).with_names();
+            shop.load(before, ANN_ROW, &[]);
+            shop.space
+                .replace("contracts/who.contract", rules, &with_key);
+            shop.load("id, email", ZED_ROW, &[]);
+
+            shop.erase("Customer.id=7").exits(code);
+        }
+    }
+}
+
+#[test]
+fn a_renamed_key_still_identifies_the_stored_rows() {
+    let rules = format!("{READABLE_NAME}\n  id  int64");
+    let shop = Repurposed::new(&rules, OVERWRITTEN_WHO).with_names();
+    shop.load("id, email", ANN_ROW, &[]);
+
+    let renamed = "number  int64\n  @renamed_from(id, to=number, until=2999-01-01)";
+    shop.space
+        .replace("contracts/who.contract", "id  int64", renamed);
+    shop.fill_from("id as number, email");
+    shop.erase("Customer.id=9").exits(0);
+
+    shop.load("id as number, email", ZED_ROW, &[]);
+    shop.erase("Customer.id=9").exits(0);
+}
+
+#[test]
+fn a_partly_masked_former_identifier_is_reported_even_after_its_mask_is_removed() {
+    for sink in [APPENDED_WHO, OVERWRITTEN_WHO] {
+        let mask = "@mask(partial, keep=14)";
+        let shop = Repurposed::new(&format!("string  {mask}"), sink);
+        shop.load("email", ANN_ROW, &[]);
+
+        shop.space.replace("contracts/who.contract", mask, "");
+        shop.load("'nobody'", ZED_ROW, &["--adopt"]);
+
+        shop.erase(ANN).exits(1).stdout_has(&["computed `who`"]);
+    }
+}
+
+#[test]
+fn a_label_that_only_a_keyless_output_has_makes_its_values_personal_data() {
+    let shop = Repurposed::new(READABLE_NAME, APPENDED_WHO);
+    shop.space
+        .write("contracts/shop.contract", Repurposed::customer("string"));
+    shop.load("email", ANN_ROW, &[]);
+    shop.set_customers(ZED_ROW);
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&["no column identifies the subject"]);
+
+    shop.load("'nobody'", ZED_ROW, &[]);
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&["filled `who`"]);
+}
+
+#[test]
+fn renaming_the_contract_of_other_people_is_not_reported() {
+    let scenarios = format!(
+        r#"@sink(type=csv, path="out/who.csv", contract=Copied)
+
+Scenario: Staff
+  @source(type=csv, path="in/staff.csv", contract=Employee) as staff
+  @do select email as who from staff
+  {APPENDED_WHO}"#
+    );
+    let shop = Repurposed::new(READABLE_NAME, &scenarios).with_names();
+    let employee = format!("Contract: Employee\n  email  {READABLE_NAME}\n");
+    shop.space.write("contracts/staff.contract", employee);
+    shop.space.write("in/staff.csv", "email\nEve\n");
+    shop.load("id", ANN_ROW, &[]);
+
+    for file in ["contracts/staff.contract", "features/shop.dsl"] {
+        shop.space.replace(file, "Employee", "Colleague");
+    }
+
+    shop.erase("Customer.id=9").exits(0);
+}
+
+#[test]
+fn a_label_on_an_intermediate_dataset_stays_with_the_stored_values() {
+    let scenarios = format!(
+        r#"@sink(type=csv, path="out/people.csv", contract=Person)
+
+Scenario: Copy
+  @source(type=csv, path="out/people.csv", contract=Person) as people
+  @do select who as who from people
+  {APPENDED_WHO}"#
+    );
+    let shop = Repurposed::new(READABLE_NAME, &scenarios);
+    let person = format!("Contract: Person\n  id  int64\n  who  {READABLE_NAME}\n");
+    shop.space.write("contracts/person.contract", person);
+    shop.space
+        .write("contracts/shop.contract", Repurposed::customer("string"));
+    shop.load("id, email", ANN_ROW, &[]);
+
+    shop.space
+        .replace("features/shop.dsl", "who as who", "'nobody' as who");
+
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&["filled `who` from `Customer.email`"]);
+}
+
+#[test]
+fn a_second_writer_is_reported_if_it_copies_a_sensitive_field_without_the_key() {
+    let scenarios = format!(
+        r#"{APPENDED_WHO}
+
+Scenario: Second
+  @source(type=csv, path="in/customers.csv", contract=Customer) as again
+  @do select cast(null as bigint) as id, email as who from again
+  {APPENDED_WHO}"#
+    );
+    let shop = Repurposed::new(&format!("{READABLE_NAME}\n  id  int64"), &scenarios).with_names();
+    shop.change("id, email", "id, email");
+
+    shop.erase("Customer.id=7").exits(1);
+}
+
+#[test]
+fn labeling_a_key_is_not_a_change_of_lineage() {
+    let shop = Repurposed::new("int64  @access(support)", APPENDED_WHO).with_names();
+    shop.load("id", ANN_ROW, &[]);
+    shop.space.replace(
+        "contracts/shop.contract",
+        "@required",
+        "@required @access(support)",
+    );
+    shop.load("id", ZED_ROW, &[]);
+
+    shop.erase("Customer.id=7").exits(0);
+
+    assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
 }
 
 #[test]
@@ -2071,6 +2265,19 @@ fn the_condition_of_an_assignment_is_not_a_former_origin() {
     shop.erase("Customer.id=7").exits(0);
 
     assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
+}
+
+#[test]
+fn a_quarantined_record_is_searched_for_the_former_identifier_of_its_column() {
+    let sink = r#"@sink(type=csv, path="out/who.csv", contract=Who)"#;
+    let shop = Repurposed::new("int64  @range(min=8)", sink);
+    shop.load("id", &format!("{ANN_ROW}\n{ZED_ROW}"), &[]);
+    shop.load("age", ZED_ROW, &[]);
+
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&[".runi/quarantine/load/*.jsonl"]);
+    shop.erase("Customer.id=9").exits(0);
 }
 
 #[test]

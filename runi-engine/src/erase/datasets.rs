@@ -1,6 +1,6 @@
 //! The sources and outputs of a workspace, with their column lineage.
 
-use crate::lineage::{ColumnId, SourceColumns, ValueFlow, ValueFlows, trace};
+use crate::lineage::{ColumnId, Derivation, SourceColumns, ValueFlow, ValueFlows, trace};
 use crate::run::RunOptions;
 use runi_io::StorageError;
 use runi_model::contract::{Contract, Field, Mask};
@@ -185,7 +185,9 @@ impl<'a> ErasureDatasets<'a> {
             let flows = traced.get(sink.input.index());
             let filled = sink.columns.iter().filter_map(|column| {
                 let flow = written_flow(flows?, column).filter(|it| !it.origins.is_empty())?;
-                Some((column.name.clone(), flow.clone()))
+                let mut flow = flow.clone();
+                flow.is_computed |= Derivation::of_mask(column.mask.as_ref()) != Derivation::Copied;
+                Some((column.name.clone(), flow))
             });
 
             if let Some(dataset) = self.written_by(sink).and_then(|at| self.all.get_mut(at)) {
@@ -195,7 +197,7 @@ impl<'a> ErasureDatasets<'a> {
     }
 
     /// The index of the dataset that a sink writes.
-    fn written_by(&self, sink: &SinkNode) -> Option<usize> {
+    pub(super) fn written_by(&self, sink: &SinkNode) -> Option<usize> {
         let location = sink.location.of_all_intervals();
         let identity = LocationPattern::new(&location.path);
         self.all.iter().position(|dataset| {

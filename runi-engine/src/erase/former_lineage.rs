@@ -8,13 +8,15 @@ use super::ErasureRequest;
 use super::datasets::{ErasureDatasets, MaskChain};
 use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
 use super::stores::{ErasureStore, predates};
-use super::targets::{ErasureTarget, SearchLayout, SearchedColumn, current_name};
+use super::targets::{ErasureTarget, SearchLayout, SearchLayouts, SearchedColumn, current_name};
 use crate::labels::{Lookup, output_layouts, source_origins};
-use crate::lineage::{ColumnId, ColumnOrigins, Derivation, Origin, ValueFlow, ValueFlows};
+use crate::lineage::{
+    ColumnId, ColumnOrigins, Derivation, Origin, ValueFlow, ValueFlows, quarantined_columns,
+};
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
 use runi_model::contract::{ForeignKey, Mask};
-use runi_model::ir::SinkNode;
+use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +28,8 @@ pub(super) struct FormerLineage<'a> {
     options: &'a RunOptions,
     /// See [`direct_origins`].
     direct: BTreeMap<ColumnId, BTreeSet<Origin>>,
+    /// The layouts in the state of each output, by dataset index.
+    stored: Vec<Vec<DatasetLayout>>,
 }
 
 /// An origin that a column has in its stored rows, but not in the current code.
@@ -37,6 +41,8 @@ struct FormerOrigin {
     roles: Vec<SubjectRole>,
     /// Whether its field is an identifier or a sensitive field of the subject.
     is_revealing: bool,
+    /// Whether it is a copy of an identifier, so that a search finds the subject's values.
+    is_identifier: bool,
     /// Whether a scenario still reads its field. Otherwise, `roles` is an estimate.
     is_known: bool,
     /// See [`Origin::none`].
@@ -64,15 +70,23 @@ impl FormerOrigin {
     }
 
     /// Whether its values may reveal the subject in rows that no search finds. It follows the rules for
-    /// the current code: numeric totals identify no one, and a value that is computed from a single
-    /// row is deleted with that row.
+    /// the current code: identifiers are searched for, numeric totals identify no one, and any other
+    /// value from a single row is deleted with that row.
     fn may_remain(&self, is_numeric: bool, are_rows_identified: bool) -> bool {
         self.is_revealing
             && match self.derivation {
-                Derivation::Copied => false,
-                Derivation::Computed => !are_rows_identified,
+                Derivation::Copied if self.is_identifier => false,
+                Derivation::Copied | Derivation::Computed => !are_rows_identified,
                 Derivation::Aggregated => !is_numeric,
             }
+    }
+
+    /// How a column got its values, as in "filled `a` from `b`".
+    fn verb(&self) -> &'static str {
+        match self.derivation {
+            Derivation::Copied => "filled",
+            Derivation::Computed | Derivation::Aggregated => "computed",
+        }
     }
 }
 
@@ -83,7 +97,16 @@ impl<'a> FormerLineage<'a> {
         request: &'a ErasureRequest,
         options: &'a RunOptions,
     ) -> Self {
+        // The erasure of a related output reports an unreadable state later.
+        let read = |sink: &SinkNode| {
+            output_layouts(&sink.dataset_location(), Lookup::StateOnly, options).ok()
+        };
+        let stored = roles.datasets.all.iter();
+
         Self {
+            stored: stored
+                .map(|it| it.sink.and_then(read).unwrap_or_default())
+                .collect(),
             roles,
             revealing,
             request,
@@ -100,15 +123,13 @@ impl<'a> FormerLineage<'a> {
             return false;
         };
 
-        // The erasure of a related output reports an unreadable state later.
-        let stored = output_layouts(&sink.dataset_location(), Lookup::StateOnly, self.options);
-        let stored = stored.unwrap_or_default();
-        let replaced = self.origins_of_old_versions(target, &stored);
+        let stored = self.stored_layouts(at);
+        let replaced = self.origins_of_old_versions(target, stored);
         let Some(layout) = target.layouts.values_mut().next() else {
             return false;
         };
 
-        // Otherwise, the computed values of the current code are reported already.
+        // Otherwise, the personal data of the current code is reported already.
         let has_owners = layout.columns.iter().any(is_owner);
 
         let mut has_identifiers = false;
@@ -141,18 +162,67 @@ impl<'a> FormerLineage<'a> {
             has_identifiers |= !identifiers.is_empty();
         }
 
-        let mut problems = self.describe_computed(layout, sink, at, &stored, has_owners);
+        let mut problems = self.describe_unsearchable(layout, sink, at, stored, has_owners);
         let path = &target.report.path;
         problems.extend(self.describe_replaced(layout, sink, at, &replaced, path));
-        let has_computed = !problems.is_empty();
+        let has_unsearchable = !problems.is_empty();
         target.report.problems.extend(problems);
 
-        has_identifiers || has_computed
+        has_identifiers || has_unsearchable
     }
 
-    /// Reports the columns with values that were computed from the subject's data, as by `md5(email)`,
-    /// in rows that cannot be found. `has_owners` is whether the current code identifies its rows.
-    fn describe_computed(
+    /// Adds the former identifiers of a scenario's outputs to the layouts of its quarantine, whose
+    /// records outlive even an overwrite. Returns whether there are any.
+    pub(super) fn add_to_quarantine(
+        &self,
+        layouts: &mut SearchLayouts,
+        pipeline: &Pipeline,
+        traced: &[ValueFlows],
+    ) -> bool {
+        let stages = quarantined_columns(pipeline, traced);
+
+        let mut has_identifiers = false;
+        for sink in &pipeline.sinks {
+            let Some(at) = self.roles.datasets.written_by(sink) else {
+                continue;
+            };
+
+            for (name, origins) in all_origins(self.stored_layouts(at)) {
+                let former = self.former_origins((at, name.clone()), &origins);
+                let identifiers = self.identifiers(&former, false);
+                if identifiers.is_empty() {
+                    continue;
+                }
+                has_identifiers = true;
+
+                let written = traced.get(sink.input.index()).and_then(|it| it.get(&name));
+                for ((_, stage), layout) in layouts.iter_mut() {
+                    let flow = stages.get(stage).and_then(|flows| flows.get(&name));
+                    if !is_other_column(flow, written) {
+                        // A record has the masks of its sources, but not those of its sink.
+                        let form = flow.and_then(|it| self.roles.datasets.resolve(it).form);
+                        add_former_columns(layout, &name, &identifiers, &form.unwrap_or_default());
+                    }
+                }
+
+                if let Some(layout) = layouts.values_mut().next() {
+                    layout.doubts.push(format!(
+                        "`{name}` used to contain an identifier; delete the quarantined records \
+                         in which it has the person's value"
+                    ));
+                }
+            }
+        }
+        has_identifiers
+    }
+
+    fn stored_layouts(&self, at: usize) -> &[DatasetLayout] {
+        self.stored.get(at).map_or(&[], Vec::as_slice)
+    }
+
+    /// Reports the columns with personal data that is no identifier, such as a name or `md5(email)`, in
+    /// rows that cannot be found. `has_owners` is whether the current code identifies its rows.
+    fn describe_unsearchable(
         &self,
         search: &SearchLayout,
         sink: &SinkNode,
@@ -167,7 +237,8 @@ impl<'a> FormerLineage<'a> {
             let is_key = |column: &StoredColumn| {
                 let mut owners = search.columns.iter().filter(|it| is_owner(it));
                 owners.any(|owner| {
-                    owner.name == column.name
+                    [column.name.as_str(), current_name(sink, &column.name)]
+                        .contains(&owner.name.as_str())
                         && self.is_reliable(owner, sink, &self.former_origins_of(at, column))
                 })
             };
@@ -176,9 +247,7 @@ impl<'a> FormerLineage<'a> {
             for column in columns {
                 let mut origins = self.former_origins_of(at, column);
                 if has_owners && !are_rows_identified {
-                    let all = Origin::of_stored(column).into_iter();
-                    let computed = all.filter(|it| it.derivation == Derivation::Computed);
-                    origins.extend(computed.map(|it| self.resolve(&self.after_rename(&it))));
+                    origins.extend(self.per_row_origins(at, column));
                 }
 
                 let mut remaining = origins
@@ -186,10 +255,12 @@ impl<'a> FormerLineage<'a> {
                     .filter(|it| it.may_remain(column.ty.is_numeric(), are_rows_identified));
                 problems.extend(remaining.next().map(|origin| {
                     format!(
-                        "earlier loads computed `{}` from `{}`, so Runi cannot find the person's \
+                        "earlier loads {} `{}` from `{}`, so Runi cannot find the person's \
                          values in it; remove the person from the sources, and reload this output \
                          with `--full-refresh`",
-                        column.name, origin.name
+                        origin.verb(),
+                        column.name,
+                        origin.name
                     )
                 }));
             }
@@ -197,16 +268,31 @@ impl<'a> FormerLineage<'a> {
         problems
     }
 
-    /// Whether one of several sinks writes values that it computes from the subject's data, but none of
-    /// the identifiers that the others write.
+    /// The origins of a column, including the current ones, whose values come from a single row.
+    fn per_row_origins(&self, at: usize, column: &StoredColumn) -> Vec<FormerOrigin> {
+        let current = self.current_origins((at, column.name.clone()));
+
+        let stored = Origin::of_stored(column).into_iter();
+        stored
+            .filter(|origin| origin.derivation != Derivation::Aggregated)
+            .map(|origin| self.resolve(&self.after_rename(&origin), &current))
+            .collect()
+    }
+
+    /// Whether one of several sinks writes personal data that is not searched for, but none of the
+    /// identifiers that the others write.
     fn has_keyless_writer(&self, search: &SearchLayout, at: usize) -> bool {
-        let is_personal = |flow: &ValueFlow| {
-            Derivation::of(flow) == Derivation::Computed
-                && !flow.origins.is_disjoint(self.revealing)
+        let is_unsearchable = |(name, flow): (&String, &ValueFlow)| {
+            !flow.origins.is_disjoint(self.revealing)
+                && match Derivation::of(flow) {
+                    Derivation::Copied => search.columns.iter().all(|it| it.name != *name),
+                    Derivation::Computed => true,
+                    Derivation::Aggregated => false,
+                }
         };
         let is_keyless = |writer: &ValueFlows| {
             let mut owners = search.columns.iter().filter(|it| is_owner(it));
-            !owners.any(|it| writer.contains_key(&it.name)) && writer.values().any(is_personal)
+            !owners.any(|it| writer.contains_key(&it.name)) && writer.iter().any(is_unsearchable)
         };
 
         let writers = self.writers(at);
@@ -229,7 +315,7 @@ impl<'a> FormerLineage<'a> {
         })
     }
 
-    /// Like [`Self::describe_computed`], for the old versions of the table at `path`.
+    /// Like [`Self::describe_unsearchable`], for the old versions of the table at `path`.
     fn describe_replaced(
         &self,
         search: &SearchLayout,
@@ -243,24 +329,37 @@ impl<'a> FormerLineage<'a> {
             let former = self.former_origins((at, owner.name.clone()), &origins);
             self.is_reliable(owner, sink, &former)
         };
-        let are_rows_identified = search.columns.iter().filter(|it| is_owner(it)).any(is_key);
+        let owners = Vec::from_iter(search.columns.iter().filter(|it| is_owner(it)));
+        let are_rows_identified = owners.iter().copied().any(is_key);
 
-        let describe = |(name, origins): (&String, &BTreeSet<Origin>)| {
+        let mut origins: BTreeMap<&String, Vec<FormerOrigin>> = replaced
+            .iter()
+            .map(|(name, origins)| (name, self.former_origins((at, name.clone()), origins)))
+            .collect();
+
+        // The versions from before the key also have the columns that have not changed.
+        if !owners.is_empty() && !are_rows_identified {
+            for column in self.stored_layouts(at).iter().flat_map(|it| &it.columns) {
+                let of_column = origins.entry(&column.name).or_default();
+                of_column.extend(self.per_row_origins(at, column));
+            }
+        }
+
+        let describe = |(name, origins): (&String, Vec<FormerOrigin>)| {
             let (mut columns, current) = (sink.columns.iter(), current_name(sink, name));
             let is_numeric = columns.any(|it| it.name == current && it.ty.is_numeric());
 
-            let former = self.former_origins((at, name.clone()), origins);
-            let origin = former
-                .iter()
-                .find(|it| it.may_remain(is_numeric, are_rows_identified))?;
+            let mut origins = origins.iter();
+            let origin = origins.find(|it| it.may_remain(is_numeric, are_rows_identified))?;
             Some(format!(
-                "earlier versions computed `{name}` from `{}`, so Runi cannot find the person's \
+                "earlier versions {} `{name}` from `{}`, so Runi cannot find the person's \
                  values in them; `runi table vacuum {} --keep 0s` shows how to delete those versions",
+                origin.verb(),
                 origin.name,
                 shell_word(path)
             ))
         };
-        replaced.iter().filter_map(describe).collect()
+        origins.into_iter().filter_map(describe).collect()
     }
 
     /// The contract by which `--with` names an output.
@@ -300,10 +399,7 @@ impl<'a> FormerLineage<'a> {
                 .filter(|origin| !self.is_confirmed(sink, origin));
             if let Some(origin) = open.find(|it| it.may_mislead(identifier, is_email)) {
                 column.role.mentioned_by = Some(described.clone());
-                let verb = match origin.derivation {
-                    Derivation::Copied => "filled",
-                    Derivation::Computed | Derivation::Aggregated => "computed",
-                };
+                let verb = origin.verb();
                 layout.doubts.push(format!(
                     "earlier loads {verb} `{name}` from `{}`; add `--with {described}` if all of \
                      its values are the same kind of key, or reload this output with \
@@ -368,11 +464,13 @@ impl<'a> FormerLineage<'a> {
 
     fn former_origins(&self, column: ColumnId, stored: &BTreeSet<Origin>) -> Vec<FormerOrigin> {
         let current = self.current_origins(column);
-        let former = stored.difference(&current);
+        let is_former = |origin: &Origin| !current.iter().any(|it| it.has_same_values(origin));
+
+        let former = stored.iter().filter(|origin| is_former(origin));
         former
             .map(|origin| self.after_rename(origin))
-            .filter(|origin| !current.contains(origin))
-            .map(|origin| self.resolve(&origin))
+            .filter(is_former)
+            .map(|origin| self.resolve(&origin, &current))
             .collect()
     }
 
@@ -419,7 +517,27 @@ impl<'a> FormerLineage<'a> {
         }
     }
 
-    fn resolve(&self, origin: &Origin) -> FormerOrigin {
+    /// Whether the rows of an origin may belong to the subject. If its contract is gone, one of the
+    /// column's `current` origins may have the new name. Otherwise, it may have been the subject's.
+    fn may_describe_subject(&self, origin: &Origin, current: &BTreeSet<Origin>) -> bool {
+        let datasets_of = |origin: &Origin| -> BTreeSet<usize> {
+            let datasets = self.roles.datasets.all.iter().enumerate();
+            datasets
+                .filter(|(_, it)| it.contracts.iter().any(|it| it.name == origin.contract))
+                .map(|(at, _)| at)
+                .collect()
+        };
+
+        let successors = current
+            .iter()
+            .filter(|it| it.field == origin.field && it.is_sensitive);
+        let mut candidates = std::iter::once(origin).chain(successors).map(datasets_of);
+        let datasets = candidates.find(|it| !it.is_empty());
+        datasets.is_none_or(|it| !it.is_disjoint(&self.roles.datasets_with_own_rows()))
+    }
+
+    /// Relates a stored origin to the subject. `current` are the origins that its column has now.
+    fn resolve(&self, origin: &Origin, current: &BTreeSet<Origin>) -> FormerOrigin {
         let datasets = &self.roles.datasets;
         let columns = BTreeSet::from_iter(datasets.field_columns(&origin.contract, &origin.field));
         let is_known = !columns.is_empty() || origin.is_none();
@@ -432,7 +550,16 @@ impl<'a> FormerLineage<'a> {
             let all = datasets.columns().map(|(id, _)| id);
             all.filter(|(_, name)| *name == origin.field).collect()
         };
-        let is_revealing = !columns.is_disjoint(self.revealing);
+
+        // A product has a `name`, too, so a copy is judged by the label that it had.
+        let is_copied = origin.derivation == Derivation::Copied;
+        let is_revealing = (is_known || !is_copied) && !columns.is_disjoint(self.revealing)
+            || origin.is_sensitive && self.may_describe_subject(origin, current);
+
+        // A second address may mention the subject, but is also personal data in itself.
+        let mut own_roles = columns.iter().filter_map(|id| self.roles.role(id));
+        let is_identifier =
+            is_copied && own_roles.any(|it| it.mentioned_by.is_none() || !origin.is_sensitive);
 
         let related = if is_known {
             datasets.downstream(columns)
@@ -444,6 +571,7 @@ impl<'a> FormerLineage<'a> {
             name: origin.field_name(),
             derivation: origin.derivation,
             is_revealing,
+            is_identifier,
             is_none: origin.is_none(),
             roles: roles.cloned().collect(),
             is_known,
@@ -457,6 +585,31 @@ fn is_owner(column: &SearchedColumn) -> bool {
 
 fn is_sensitive(column: &StoredColumn) -> bool {
     !column.labels.is_empty() || column.mask.is_some() || column.upstream_masks.is_some()
+}
+
+/// Whether the column of a stage only shares its name with the `written` column of an output, like the
+/// `id` of another source.
+fn is_other_column(stage: Option<&ValueFlow>, written: Option<&ValueFlow>) -> bool {
+    stage.zip(written).is_some_and(|(stage, written)| {
+        !written.origins.is_empty() && stage.origins.is_disjoint(&written.origins)
+    })
+}
+
+/// The origins that the columns of a dataset have had in any load.
+fn all_origins(stored: &[DatasetLayout]) -> ColumnOrigins {
+    let mut all = ColumnOrigins::new();
+    for layout in stored {
+        for column in &layout.columns {
+            let origins = all.entry(column.name.clone()).or_default();
+            origins.extend(Origin::of_stored(column));
+        }
+
+        for (name, replaced) in &layout.replaced_origins {
+            let origins = all.entry(name.clone()).or_default();
+            origins.extend(replaced.keys().map(|text| Origin::parse(text)));
+        }
+    }
+    all
 }
 
 fn add_former_columns(

@@ -228,13 +228,19 @@ impl SubjectMatcher {
         }
 
         // In an invalid record, the address may be in any cell.
-        let stage = self.layouts.get(name);
+        let is_renamed = !self.layouts.contains_key(name);
+        let has_former = |column: &str, text: &str| {
+            let mut stages = self.layouts.iter();
+            stages.any(|(stage, matchers)| {
+                (stage == name || is_renamed && stage.0 == name.0)
+                    && matchers.has_former(column, text)
+            })
+        };
         let has_address = || {
             let mut cells = cells.iter();
             cells.any(|(column, text)| {
-                text.as_deref().is_some_and(|text| {
-                    self.has_address(text) || stage.is_some_and(|it| it.has_former(column, text))
-                })
+                text.as_deref()
+                    .is_some_and(|text| self.has_address(text) || has_former(column, text))
             })
         };
 

@@ -5,11 +5,11 @@ use super::datasets::{ErasureColumn, ErasureDataset, MaskChain};
 use super::former_lineage::FormerLineage;
 use super::report::{ErasureTargetKind, ErasureTargetReport};
 use super::roles::{SUBJECT, SubjectRole, SubjectRoles, own_role};
-use crate::lineage::{ColumnId, ValueFlows, quarantined_columns};
+use crate::lineage::{ColumnId, ValueFlows, is_personal, quarantined_columns};
 use crate::quarantine;
 use crate::run::RunOptions;
 use runi_io::connector::ErasureMatches;
-use runi_model::contract::Contract;
+use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::glob::is_glob;
 use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode};
@@ -51,7 +51,7 @@ pub(super) struct SearchLayout {
     /// The columns that may have an identifier in the rows of earlier code, once for each identifier.
     /// Other rows can have the same value by chance, so a match is reported, but not deleted.
     pub(super) former_columns: Vec<SearchedColumn>,
-    /// Why some of the `columns` only count as mentions, although the code copies an identifier there.
+    /// The changes of lineage because of which a matching row may be kept, each with its remedy.
     pub(super) doubts: Vec<String>,
     /// The contracts of other people whose data is in the same rows.
     pub(super) others: BTreeSet<String>,
@@ -143,21 +143,26 @@ pub(super) fn targets<'a>(
             .filter(|(at, _)| own.contains(at))
     };
 
-    let is_sensitive = |(at, name): &ColumnId| {
-        let mut fields = datasets
+    let has_field = |(at, name): &ColumnId, is_wanted: fn(&Field) -> bool| {
+        let contracts = datasets
             .all
             .get(*at)
             .into_iter()
-            .flat_map(|dataset| &dataset.contracts)
-            .filter_map(|contract| contract.field(name));
-        fields.any(|field| field.sensitivity.pii.is_some() || !field.sensitivity.access.is_empty())
+            .flat_map(|it| &it.contracts);
+        contracts.filter_map(|it| it.field(name)).any(is_wanted)
     };
+    let derived = datasets.downstream(subject_columns().collect());
+
+    // A dataset without a key may be the first to declare that the subject's values are personal data.
+    let declared = derived
+        .iter()
+        .filter(|id| has_field(id, |field| field.sensitivity.pii.is_some()));
     let revealing = datasets.downstream(
         subject_columns()
-            .filter(|id| roles.role(id).is_some() || is_sensitive(id))
+            .filter(|id| roles.role(id).is_some() || has_field(id, is_personal))
+            .chain(declared.cloned())
             .collect(),
     );
-    let derived = datasets.downstream(subject_columns().collect());
 
     // A column that is computed now may have addresses in its older rows. Other values, such as
     // numbers, could be there by chance.
@@ -234,12 +239,12 @@ pub(super) fn targets<'a>(
     }
 
     for (pipeline, traced) in &datasets.scenarios {
-        add_quarantines(
-            &mut found,
-            &options.project,
-            pipeline,
-            &stages(roles, pipeline, traced),
-        );
+        let mut layouts = stages(roles, pipeline, traced);
+        let was_related = former_lineage.add_to_quarantine(&mut layouts, pipeline, traced);
+
+        if was_related || layouts.values().any(|layout| !layout.columns.is_empty()) {
+            add_quarantines(&mut found, &options.project, pipeline, &layouts);
+        }
     }
     found
 }
@@ -418,10 +423,6 @@ fn add_quarantines<'a>(
     pipeline: &'a Pipeline,
     layouts: &SearchLayouts,
 ) {
-    if layouts.values().all(|layout| layout.columns.is_empty()) {
-        return;
-    }
-
     let declared = pipeline
         .sinks
         .iter()

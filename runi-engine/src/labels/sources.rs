@@ -4,7 +4,7 @@ use super::search::{FoundRows, Lookup, LostState, RowSearch};
 use super::stored_rows::{RowsKind, StoredRows};
 use crate::error::EngineError;
 use crate::lineage::{
-    ColumnOrigins, ColumnSchemes, InheritedSchemes, Origin, RunFlows, SinkOrigins,
+    ColumnOrigins, ColumnSchemes, InheritedSchemes, Origin, RunFlows, SinkOrigins, is_personal,
 };
 use crate::run::RunOptions;
 use crate::run::datasets::dataset_spec;
@@ -277,10 +277,16 @@ impl SourceCheck<'_> {
         let mut origins = self.inherit(inherited, Origin::of_stored);
 
         if let Some(contract) = self.contract() {
-            for Field { name, .. } in &contract.fields {
-                let of_field = origins.entry(name.clone()).or_default();
+            for field in &contract.fields {
+                let name = &field.name;
+                let mut of_field = origins.remove(name).unwrap_or_default();
                 of_field.extend(is_external.then(|| Origin::copy_of(&contract.name, name)));
                 of_field.extend(Origin::referenced_by(contract, name));
+
+                let of_field = of_field
+                    .into_iter()
+                    .map(|it| it.labeled(is_personal(field)));
+                origins.insert(name.clone(), of_field.collect());
             }
         }
         origins

@@ -12,6 +12,6 @@ mod schemes;
 pub(crate) use flow::{
     ColumnId, RunFlows, SourceColumns, ValueFlow, ValueFlows, quarantined_columns, trace,
 };
-pub(crate) use origins::{ColumnOrigins, Derivation, Origin, SinkOrigins};
+pub(crate) use origins::{ColumnOrigins, Derivation, Origin, SinkOrigins, is_personal};
 pub use schemes::ColumnSchemes;
 pub(crate) use schemes::InheritedSchemes;

@@ -6,10 +6,17 @@
 
 use super::{ColumnId, RunFlows, ValueFlow, ValueFlows};
 use runi_io::dataset::{DatasetLayout, NO_ORIGIN, StoredColumn};
-use runi_model::contract::{Contract, Mask};
+use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{NodeId, Pipeline, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+const SENSITIVE_PREFIX: &str = "sensitive:";
+
+/// Whether a field's values are personal data of the subject that its row belongs to.
+pub(crate) fn is_personal(field: &Field) -> bool {
+    field.sensitivity.pii.is_some() || !field.sensitivity.access.is_empty()
+}
 
 /// Origins by column name.
 pub(crate) type ColumnOrigins = BTreeMap<String, BTreeSet<Origin>>;
@@ -35,6 +42,14 @@ impl Derivation {
         }
     }
 
+    /// A search can reproduce a hash and decrypt a ciphertext, but cannot match a part of a value.
+    pub(crate) fn of_mask(mask: Option<&Mask>) -> Self {
+        match mask {
+            Some(Mask::Partial { .. } | Mask::Generalise { .. }) => Self::Computed,
+            _ => Self::Copied,
+        }
+    }
+
     fn prefix(self) -> &'static str {
         match self {
             Self::Copied => "",
@@ -51,6 +66,9 @@ pub(crate) struct Origin {
     pub(crate) contract: String,
     pub(crate) field: String,
     pub(crate) derivation: Derivation,
+    /// Whether a contract declared its values [personal](is_personal) on their way to the column. They
+    /// stay personal after the field is removed.
+    pub(crate) is_sensitive: bool,
 }
 
 impl Origin {
@@ -59,7 +77,15 @@ impl Origin {
             contract: contract.to_owned(),
             field: field.to_owned(),
             derivation: Derivation::Copied,
+            is_sensitive: false,
         }
+    }
+
+    /// Whether both have the same values, even if the labels of their field have changed.
+    pub(crate) fn has_same_values(&self, other: &Self) -> bool {
+        self.contract == other.contract
+            && self.field == other.field
+            && self.derivation == other.derivation
     }
 
     /// See [`NO_ORIGIN`].
@@ -73,13 +99,19 @@ impl Origin {
 
     /// Malformed text gives a field that no contract has.
     pub(crate) fn parse(text: &str) -> Self {
+        let is_sensitive = text.starts_with(SENSITIVE_PREFIX);
+        let text = text.strip_prefix(SENSITIVE_PREFIX).unwrap_or(text);
+
         let (derivation, name) = [Derivation::Computed, Derivation::Aggregated]
             .into_iter()
             .find_map(|derivation| Some((derivation, text.strip_prefix(derivation.prefix())?)))
             .unwrap_or((Derivation::Copied, text));
 
         let (contract, field) = name.split_once('.').unwrap_or(("", name));
-        Self::copy_of(contract, field).through(derivation)
+        Self {
+            is_sensitive,
+            ..Self::copy_of(contract, field).through(derivation)
+        }
     }
 
     pub(crate) fn of_stored(column: &StoredColumn) -> BTreeSet<Self> {
@@ -108,6 +140,20 @@ impl Origin {
         origin
     }
 
+    /// This origin after its values have passed a field that may be declared as personal data.
+    pub(crate) fn labeled(mut self, is_sensitive: bool) -> Self {
+        self.is_sensitive |= is_sensitive && !self.is_none();
+        self
+    }
+
+    /// This origin after its values are masked.
+    pub(crate) fn masked(&self, mask: Option<&Mask>) -> Self {
+        if mask.is_some_and(Mask::erases_value) {
+            return Self::none();
+        }
+        self.through(Derivation::of_mask(mask))
+    }
+
     /// `Contract.field`.
     pub(crate) fn field_name(&self) -> String {
         format!("{}.{}", self.contract, self.field)
@@ -118,6 +164,9 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_none() {
             return f.write_str(NO_ORIGIN);
+        }
+        if self.is_sensitive {
+            f.write_str(SENSITIVE_PREFIX)?;
         }
         write!(f, "{}{}", self.derivation.prefix(), self.field_name())
     }
@@ -172,9 +221,16 @@ impl SinkOrigins {
                 continue;
             }
 
-            let mut origins = columns.get(&column.name).cloned().unwrap_or_default();
-            if let Some(binding) = &sink.contract {
-                origins.extend(Origin::referenced_by(&binding.contract, &column.name));
+            let contract = sink.contract.as_ref().map(|it| &it.contract);
+            let field = contract.and_then(|it| it.field(&column.name));
+            let is_pii = field.is_some_and(|it| it.sensitivity.pii.is_some());
+
+            let written = columns.get(&column.name).into_iter().flatten();
+            let mut origins: BTreeSet<Origin> = written
+                .map(|origin| origin.masked(column.mask.as_ref()).labeled(is_pii))
+                .collect();
+            if let Some(contract) = contract {
+                origins.extend(Origin::referenced_by(contract, &column.name));
             }
             column.origins = origins.iter().map(Origin::to_string).collect();
         }

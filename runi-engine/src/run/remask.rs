@@ -10,6 +10,7 @@ use super::datasets::{dataset_spec, layout_with_keys, load_dataset};
 use super::{RunOptions, recover};
 use crate::error::EngineError;
 use crate::labels::unrecorded_files;
+use crate::lineage::Origin;
 use crate::mask::MaskKeys;
 use crate::mask::keys::mask_keys;
 use crate::mask::stored::{changes_masked_values, column_rewrite};
@@ -342,12 +343,15 @@ impl<'a> UnmaskedDataset<'a> {
             let mut unmasked = self.columns.iter();
             let found = unmasked.find(|(_, stored)| stored.name == column.name);
             if let Some(masked) = found.and_then(|(written, _)| planned.column(&written.name)) {
+                let origins = Origin::of_stored(column).into_iter();
+                let origins = origins.map(|it| it.masked(masked.mask.as_ref()).to_string());
                 let mut masked = StoredColumn {
                     name: column.name.clone(),
                     former_names: column.former_names.clone(),
-                    origins: column.origins.clone(),
+                    origins: origins.collect(),
                     ..masked.clone()
                 };
+
                 // Values that already have the mask stay as they are.
                 match column.mask {
                     Some(_) => masked.keep_schemes_of(column),

@@ -75,8 +75,9 @@ pub struct StoredColumn {
     pub schemes: BTreeSet<HashScheme>,
     /// The fields of external sources from which its values are copied or computed, through all
     /// upstream datasets, and the fields that it references, each as `Contract.field`. The prefix
-    /// `computed:` or `aggregated:` marks a field whose values are not simply copied. It is the union
-    /// over all rows, so it includes the lineage of earlier code, and may include [`NO_ORIGIN`].
+    /// `computed:` or `aggregated:` marks a field whose values are not simply copied, and `sensitive:`
+    /// before it one that was read with `@pii` or `@access`. It is the union over all rows, so it includes the
+    /// lineage of earlier code, and may include [`NO_ORIGIN`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub origins: BTreeSet<String>,
 }
@@ -472,7 +473,7 @@ impl DatasetLayout {
         let is_added = |column: &&StoredColumn| {
             !stored.columns.is_empty()
                 && !column.origins.is_empty()
-                && stored.column(&column.name).is_none()
+                && stored.predecessor(column).is_none()
         };
         for column in self.columns.iter().filter(is_added) {
             let origins = self
