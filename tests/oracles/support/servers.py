@@ -183,6 +183,8 @@ def run_mariadb(directory):
     storage = [
         "--no-defaults",
         f"--datadir={directory}/data",
+        # A starting server deletes the temporary tables that it finds, even those of another one.
+        f"--tmpdir={directory}",
         f"--user={pwd.getpwuid(os.getuid()).pw_name}",
         "--innodb-log-file-size=8M",
         "--innodb-flush-log-at-trx-commit=0",
