@@ -1636,6 +1636,13 @@ impl Repurposed {
     fn erase(&self, subject: &str) -> CommandResult {
         self.space.runi(&["privacy", "erase", subject, "--yes"])
     }
+
+    /// Like [`Self::erase`], but confirms the lineage of the outputs at or below `path`.
+    fn erase_confirmed(&self, subject: &str, path: &str) -> CommandResult {
+        let confirmation = ["--assume-same-lineage", path];
+        let erase = ["privacy", "erase", subject, "--yes"];
+        self.space.runi(&[&erase[..], &confirmation].concat())
+    }
 }
 
 const APPENDED_WHO: &str = r#"@sink(type=delta, path="out/who", contract=Who, mode=append)"#;
@@ -1706,18 +1713,19 @@ fn rows_from_before_a_column_became_an_identifier_are_not_deleted() {
         shop.load(before, "7,ann@example.com,40,40", &[]);
         shop.load("id", ZED_ROW, &[]);
 
-        shop.erase("Customer.id=40")
-            .exits(1)
-            .stdout_has(&[&format!("from `Customer.{before}`; add `--with Who`")]);
-        let for_joins = [
-            "privacy",
-            "erase",
-            "Customer.id=40",
-            "--with",
-            "Customer",
-            "--yes",
-        ];
-        shop.space.runi(&for_joins).exits(1);
+        shop.erase("Customer.id=40").exits(1).stdout_has(&[
+            &format!("from `Customer.{before}`"),
+            "`--assume-same-lineage out/who`",
+        ]);
+        for contract in ["Customer", "Who"] {
+            let erase = ["privacy", "erase", "Customer.id=40", "--yes", "--with"];
+            shop.space
+                .runi(&[&erase[..], &[contract]].concat())
+                .exits(1);
+        }
+        for other in ["out/wh", "out/who/more", "in", "", "/"] {
+            shop.erase_confirmed("Customer.id=40", other).exits(1);
+        }
 
         assert_eq!(column(&shop.space, "out/who", "who"), ["40", "8"]);
     }
@@ -1742,15 +1750,9 @@ fn a_computed_key_can_be_confirmed() {
     shop.change("abs(id)", "id");
     shop.erase("Customer.id=7").exits(1);
 
-    let confirmed = [
-        "privacy",
-        "erase",
-        "Customer.id=7",
-        "--with",
-        "Who",
-        "--yes",
-    ];
-    shop.space.runi(&confirmed).exits(0);
+    shop.erase_confirmed("Customer.id=7", "out/who")
+        .exits(0)
+        .stdout_has(&["`out/who`, which `--assume-same-lineage` names"]);
 
     assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
 }
@@ -2095,8 +2097,7 @@ fn a_digest_of_an_address_cannot_be_confirmed() {
     let shop = Repurposed::new(READABLE_EMAIL, APPENDED_WHO);
     shop.change("md5(email)", "email");
 
-    let confirmed = ["privacy", "erase", ANN, "--with", "Who", "--yes"];
-    shop.space.runi(&confirmed).exits(1);
+    shop.erase_confirmed(ANN, "out/who").exits(1);
 }
 
 #[test]
@@ -2216,6 +2217,11 @@ Scenario: Load
     shop.space.write("features/shop.dsl", feature);
 
     shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
+
+    std::fs::remove_dir_all(shop.space.path(STATE_OF_WHO)).unwrap();
+    shop.erase("Customer.id=7")
+        .exits(1)
+        .stdout_has(&["its state is missing or damaged"]);
 }
 
 #[test]
@@ -2246,8 +2252,7 @@ fn the_keys_of_another_contract_must_be_confirmed() {
     shop.erase("Client.id=7").exits(1);
     assert_eq!(column(&shop.space, "out/who", "who"), ["7", "8"]);
 
-    let confirmed = ["privacy", "erase", "Client.id=7", "--with", "Who", "--yes"];
-    shop.space.runi(&confirmed).exits(0);
+    shop.erase_confirmed("Client.id=7", "out/").exits(0);
     assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
 }
 
@@ -2297,4 +2302,74 @@ Scenario: Check
 
     let erase = ["privacy", "erase", ANN, "--format", "json"];
     assert_unmatchable(shop.space.runi(&erase), ".runi/quarantine/check/*.jsonl");
+}
+
+const STATE_OF_WHO: &str = "out/who/_delta_log/_runi";
+
+#[test]
+fn rows_whose_state_was_lost_are_reported_until_they_are_reloaded_and_vacuumed() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.change("id", "age");
+    std::fs::remove_dir_all(shop.space.path(STATE_OF_WHO)).unwrap();
+    let assert_reported = |problem: &str| {
+        shop.erase("Customer.id=7").exits(1).stdout_has(&[problem]);
+        shop.erase_confirmed("Customer.id=7", "out/who").exits(0);
+    };
+
+    assert_reported("its state is missing or damaged");
+
+    shop.load("age", ZED_ROW, &["--adopt"]);
+    assert_reported("some rows predate a lost state");
+
+    shop.load("age", ZED_ROW, &["--full-refresh", "--yes"]);
+    assert_reported("earlier versions predate a lost state");
+
+    shop.space.runi(&VACUUM_WHO).exits(0);
+    shop.erase("Customer.id=7").exits(0);
+}
+
+#[test]
+fn an_overwrite_after_a_lost_state_only_leaves_doubts_about_old_versions() {
+    let file = r#"@sink(type=csv, path="out/who.csv", contract=Who)"#;
+
+    for (sink, state, code) in [(OVERWRITTEN_WHO, STATE_OF_WHO, 1), (file, "out/_runi", 0)] {
+        let shop = Repurposed::new("int64", sink);
+        shop.load("id", ANN_ROW, &[]);
+        std::fs::remove_dir_all(shop.space.path(state)).unwrap();
+        shop.fill_from("age");
+        shop.set_customers(ZED_ROW);
+        shop.erase("Customer.id=7").exits(1);
+
+        shop.load("age", ZED_ROW, &[]);
+        shop.erase("Customer.id=7").exits(code);
+    }
+}
+
+#[test]
+fn a_downstream_table_inherits_that_a_state_was_lost() {
+    let scenarios = format!(
+        r#"{APPENDED_WHO}
+
+Scenario: Copy
+  @source(type=delta, path="out/who", contract=Who) as copied
+  @do select who + 1 as who from copied
+  @sink(type=sqlite, path="shop.db", table=copied, contract=Copied)"#
+    );
+    let shop = Repurposed::new("int64", &scenarios);
+    shop.load("age", ANN_ROW, &[]);
+    std::fs::remove_dir_all(shop.space.path(STATE_OF_WHO)).unwrap();
+    shop.load("id", ZED_ROW, &["--adopt"]);
+
+    shop.erase_confirmed("Customer.id=9", "out/who")
+        .exits(1)
+        .stdout_has(&["some rows predate a lost state"]);
+}
+
+#[test]
+fn an_output_that_was_never_loaded_needs_no_state() {
+    let shop = Repurposed::new("int64", APPENDED_WHO);
+    shop.fill_from("id");
+    shop.set_customers(ZED_ROW);
+
+    shop.erase("Customer.id=7").exits(0);
 }

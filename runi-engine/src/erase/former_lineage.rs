@@ -16,6 +16,7 @@ use crate::lineage::{
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
 use runi_model::contract::{ForeignKey, Mask};
+use runi_model::glob::parents;
 use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +29,8 @@ pub(super) struct FormerLineage<'a> {
     options: &'a RunOptions,
     /// See [`direct_origins`].
     direct: BTreeMap<ColumnId, BTreeSet<Origin>>,
-    /// The layouts in the state of each output, by dataset index.
-    stored: Vec<Vec<DatasetLayout>>,
+    /// The layouts in the state of each output, by dataset index. `None` if it cannot be read.
+    stored: Vec<Option<Vec<DatasetLayout>>>,
 }
 
 /// An origin that a column has in its stored rows, but not in the current code.
@@ -104,9 +105,7 @@ impl<'a> FormerLineage<'a> {
         let stored = roles.datasets.all.iter();
 
         Self {
-            stored: stored
-                .map(|it| it.sink.and_then(read).unwrap_or_default())
-                .collect(),
+            stored: stored.map(|it| it.sink.and_then(read)).collect(),
             roles,
             revealing,
             request,
@@ -125,6 +124,11 @@ impl<'a> FormerLineage<'a> {
 
         let stored = self.stored_layouts(at);
         let replaced = self.origins_of_old_versions(target, stored);
+        let is_readable = self.stored.get(at).is_some_and(Option::is_some);
+        if is_readable && !self.is_confirmed(at) && !target.location.only_appends() {
+            target.unknown_lineage = describe_unknown(stored, &replaced, &target.report.path);
+        }
+
         let Some(layout) = target.layouts.values_mut().next() else {
             return false;
         };
@@ -135,7 +139,7 @@ impl<'a> FormerLineage<'a> {
         let mut has_identifiers = false;
         for column in stored.iter().flat_map(|layout| &layout.columns) {
             let former = self.former_origins_of(at, column);
-            self.demote_if_misleading(layout, sink, &column.name, &former);
+            self.demote_if_misleading(layout, at, &column.name, &former);
 
             let identifiers = self.identifiers(&former, is_sensitive(column));
             let form = self.current_form(sink, at, &column.name);
@@ -168,7 +172,11 @@ impl<'a> FormerLineage<'a> {
         let has_unsearchable = !problems.is_empty();
         target.report.problems.extend(problems);
 
-        has_identifiers || has_unsearchable
+        // Whatever its scenario reads now, an earlier version may have read the subject's data.
+        let has_unknown_rows =
+            target.unknown_lineage.is_some() && target.may_have_dropped_columns();
+
+        has_identifiers || has_unsearchable || has_unknown_rows
     }
 
     /// Adds the former identifiers of a scenario's outputs to the layouts of its quarantine, whose
@@ -217,7 +225,10 @@ impl<'a> FormerLineage<'a> {
     }
 
     fn stored_layouts(&self, at: usize) -> &[DatasetLayout] {
-        self.stored.get(at).map_or(&[], Vec::as_slice)
+        self.stored
+            .get(at)
+            .and_then(Option::as_deref)
+            .unwrap_or_default()
     }
 
     /// Reports the columns with personal data that is no identifier, such as a name or `md5(email)`, in
@@ -239,7 +250,7 @@ impl<'a> FormerLineage<'a> {
                 owners.any(|owner| {
                     [column.name.as_str(), current_name(sink, &column.name)]
                         .contains(&owner.name.as_str())
-                        && self.is_reliable(owner, sink, &self.former_origins_of(at, column))
+                        && self.is_reliable(owner, at, &self.former_origins_of(at, column))
                 })
             };
             let are_rows_identified = !has_keyless_writer && columns.iter().any(is_key);
@@ -274,7 +285,7 @@ impl<'a> FormerLineage<'a> {
 
         let stored = Origin::of_stored(column).into_iter();
         stored
-            .filter(|origin| origin.derivation != Derivation::Aggregated)
+            .filter(|origin| origin.derivation != Derivation::Aggregated && !origin.is_unknown())
             .map(|origin| self.resolve(&self.after_rename(&origin), &current))
             .collect()
     }
@@ -300,19 +311,12 @@ impl<'a> FormerLineage<'a> {
     }
 
     /// Whether a search of the column `owner` also finds the subject's rows of its `former` origins.
-    fn is_reliable(
-        &self,
-        owner: &SearchedColumn,
-        sink: &SinkNode,
-        former: &[FormerOrigin],
-    ) -> bool {
-        // An address needs no confirmation, so `--with` says nothing about values computed from it.
-        let is_key = !self.roles.is_email(owner.role.identifier);
+    fn is_reliable(&self, owner: &SearchedColumn, at: usize, former: &[FormerOrigin]) -> bool {
+        // An address needs no confirmation, so that says nothing about values computed from it.
+        let is_confirmed = self.is_confirmed(at) && !self.roles.is_email(owner.role.identifier);
 
-        former.iter().all(|origin| {
-            let is_confirmed = is_key && !origin.is_none && self.is_confirmed(sink, origin);
-            is_confirmed || origin.identifies_rows()
-        })
+        let mut former = former.iter();
+        former.all(|origin| is_confirmed && !origin.is_none || origin.identifies_rows())
     }
 
     /// Like [`Self::describe_unsearchable`], for the old versions of the table at `path`.
@@ -327,7 +331,7 @@ impl<'a> FormerLineage<'a> {
         let is_key = |owner: &SearchedColumn| {
             let origins = replaced.get(&owner.name).cloned().unwrap_or_default();
             let former = self.former_origins((at, owner.name.clone()), &origins);
-            self.is_reliable(owner, sink, &former)
+            self.is_reliable(owner, at, &former)
         };
         let owners = Vec::from_iter(search.columns.iter().filter(|it| is_owner(it)));
         let are_rows_identified = owners.iter().copied().any(is_key);
@@ -362,18 +366,22 @@ impl<'a> FormerLineage<'a> {
         origins.into_iter().filter_map(describe).collect()
     }
 
-    /// The contract by which `--with` names an output.
-    fn described<'s>(&'s self, sink: &'s SinkNode) -> &'s String {
-        let own = sink.contract.as_ref().map(|it| &it.contract.name);
-        own.unwrap_or(&self.request.contract)
+    /// Whether [`ErasureRequest::assumed_same_lineage`] covers the dataset with the index `at`.
+    fn is_confirmed(&self, at: usize) -> bool {
+        let path = self.path(at).trim_end_matches('/');
+        let mut prefixes = self.request.assumed_same_lineage.iter();
+
+        prefixes.any(|prefix| {
+            let prefix = prefix.trim_end_matches('/');
+            // An unset shell variable must not confirm every absolute path or every bucket.
+            let names_location = !prefix.is_empty() && !prefix.ends_with(':');
+            names_location && (path == prefix || parents(path).any(|parent| parent == prefix))
+        })
     }
 
-    /// Whether the request declares that a former origin has the same keys as the current one.
-    fn is_confirmed(&self, sink: &SinkNode, origin: &FormerOrigin) -> bool {
-        let ErasureRequest { contract, with, .. } = self.request;
-
-        // The subject's contract is also named for joins, so it only confirms what may be a rename.
-        with.contains(self.described(sink)) || !origin.is_known && with.contains(contract)
+    fn path(&self, at: usize) -> &str {
+        let dataset = self.roles.datasets.all.get(at);
+        dataset.map_or("", |it| &it.location.path)
     }
 
     /// Turns a searched column into a mere mention if it used to contain something else, so that a
@@ -381,11 +389,13 @@ impl<'a> FormerLineage<'a> {
     fn demote_if_misleading(
         &self,
         layout: &mut SearchLayout,
-        sink: &SinkNode,
+        at: usize,
         name: &str,
         former: &[FormerOrigin],
     ) {
-        let described = self.described(sink);
+        if self.is_confirmed(at) {
+            return;
+        }
 
         for column in &mut layout.columns {
             if column.name != name || column.role.mentioned_by.is_some() {
@@ -394,17 +404,17 @@ impl<'a> FormerLineage<'a> {
 
             let identifier = column.role.identifier;
             let is_email = self.roles.is_email(identifier);
-            let mut open = former
-                .iter()
-                .filter(|origin| !self.is_confirmed(sink, origin));
-            if let Some(origin) = open.find(|it| it.may_mislead(identifier, is_email)) {
-                column.role.mentioned_by = Some(described.clone());
-                let verb = origin.verb();
+            let mut origins = former.iter();
+            if let Some(origin) = origins.find(|it| it.may_mislead(identifier, is_email)) {
+                // No `--with` applies to these rows, and the subject's contract is never suggested.
+                column.role.mentioned_by = Some(self.request.contract.clone());
                 layout.doubts.push(format!(
-                    "earlier loads {verb} `{name}` from `{}`; add `--with {described}` if all of \
+                    "earlier loads {} `{name}` from `{}`; add `--assume-same-lineage {}` if all of \
                      its values are the same kind of key, or reload this output with \
                      `--full-refresh`",
-                    origin.name
+                    origin.verb(),
+                    origin.name,
+                    shell_word(self.path(at))
                 ));
             }
         }
@@ -468,6 +478,7 @@ impl<'a> FormerLineage<'a> {
 
         let former = stored.iter().filter(|origin| is_former(origin));
         former
+            .filter(|origin| !origin.is_unknown())
             .map(|origin| self.after_rename(origin))
             .filter(is_former)
             .map(|origin| self.resolve(&origin, &current))
@@ -577,6 +588,37 @@ impl<'a> FormerLineage<'a> {
             is_known,
         }
     }
+}
+
+/// Explains why the lineage of some rows of the output at `path` is unknown, if it has any rows.
+/// `replaced` are the origins of its old versions.
+fn describe_unknown(
+    stored: &[DatasetLayout],
+    replaced: &ColumnOrigins,
+    path: &str,
+) -> Option<String> {
+    let columns = stored.iter().flat_map(|layout| &layout.columns);
+    let mut origins = columns.flat_map(Origin::of_stored);
+    let path = shell_word(path);
+
+    let (cause, remedy) = if stored.is_empty() {
+        let remedy = "restore the state, or reload this output with `--full-refresh`";
+        ("its state is missing or damaged", remedy.to_owned())
+    } else if origins.any(|origin| origin.is_unknown()) {
+        let remedy = "reload this output and its upstream outputs with `--full-refresh`";
+        ("some rows predate a lost state", remedy.to_owned())
+    } else if replaced.values().flatten().any(Origin::is_unknown) {
+        let remedy = format!("see `runi table vacuum {path} --keep 0s`");
+        ("earlier versions predate a lost state", remedy)
+    } else {
+        return None;
+    };
+
+    Some(format!(
+        "{cause}, so earlier code may have stored the person in other columns; add \
+         `--assume-same-lineage {path}` if its columns have always had the same sources; \
+         otherwise, {remedy}"
+    ))
 }
 
 fn is_owner(column: &SearchedColumn) -> bool {

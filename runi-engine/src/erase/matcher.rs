@@ -30,6 +30,7 @@ const QUARANTINE_COLUMNS: [&str; 5] = ["scenario", "stage", "source", "hash_sche
 pub struct SubjectMatcher {
     layouts: BTreeMap<(String, String), ColumnMatchers>,
     is_quarantine: bool,
+    has_unknown_lineage: bool,
     /// Lowercase strings to search for in unparsable records.
     in_raw_text: Vec<String>,
     /// The name of the subject's field, and its values.
@@ -160,6 +161,7 @@ impl SubjectMatcher {
         Ok(Self {
             layouts,
             is_quarantine,
+            has_unknown_lineage: target.unknown_lineage.is_some(),
             in_raw_text,
             in_field,
             interrupt: Arc::clone(&options.interrupt),
@@ -300,8 +302,9 @@ impl ErasureFilter for SubjectMatcher {
 
     fn suspects(&self, name: &str) -> bool {
         let mut former = self.layouts.values().flat_map(|it| &it.former_columns);
-        !self.is_quarantine
-            && (self.is_unexplained(name) || former.any(|matcher| matcher.column.name == name))
+        let is_former = former.any(|matcher| matcher.column.name == name);
+
+        !self.is_quarantine && (self.has_unknown_lineage || is_former || self.is_unexplained(name))
     }
 
     fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {

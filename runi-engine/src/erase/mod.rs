@@ -69,6 +69,10 @@ pub struct ErasureRequest {
     /// The outputs of removed sinks that are known to be gone, by their paths in the report or a
     /// parent of those. It only applies to outputs that the erasure cannot check.
     pub assumed_deleted: Vec<String>,
+    /// The outputs whose older rows have the same kind of key in each column as the current code
+    /// writes, by their paths in the report or a parent of those. It applies to rows from another
+    /// field, and to rows whose state was lost.
+    pub assumed_same_lineage: Vec<String>,
     pub is_preview: bool,
     /// Downstream scenarios whose outputs are not erased. They must still learn that their inputs
     /// have only lost rows, and are not new data.
@@ -212,7 +216,11 @@ pub fn erase(
             .map(|(_, identifier)| identifier.name.clone())
             .collect(),
         not_reached,
-        not_searched: [leftovers.not_searched, not_searched(pipelines, &targets)].concat(),
+        not_searched: [
+            leftovers.not_searched,
+            not_searched(pipelines, &targets, request),
+        ]
+        .concat(),
         locations: targets.into_iter().map(|target| target.report).collect(),
     })
 }
@@ -310,7 +318,11 @@ fn subject_field<'a>(
     Ok(target.unwrap_or((contract, field)))
 }
 
-fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<String> {
+fn not_searched(
+    pipelines: &[Pipeline],
+    targets: &[ErasureTarget<'_>],
+    request: &ErasureRequest,
+) -> Vec<String> {
     let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
     let goldens: Vec<String> = goldens.flat_map(|golden| golden.files()).cloned().collect();
 
@@ -349,6 +361,12 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
             "outputs that no sink names any more, and that the run log does not record".to_owned(),
         ),
         Some("free text that only mentions the person".to_owned()),
+        (!request.assumed_same_lineage.is_empty()).then(|| {
+            format!(
+                "other keys in the older rows of {}, which `--assume-same-lineage` names",
+                quoted_list(&request.assumed_same_lineage)
+            )
+        }),
         is_hashed.then(|| "hashes and tokens of another spelling".to_owned()),
         (!goldens.is_empty()).then(|| {
             format!(
@@ -406,7 +424,9 @@ impl Erasure<'_> {
                     .flat_map(SearchLayout::compared_columns)
                     .map(|column| self.data_subject.values(column.role.identifier).count())
                     .sum();
-                if known == 0 && !target.may_have_dropped_columns()
+                let may_have_other_columns =
+                    target.may_have_dropped_columns() || target.unknown_lineage.is_some();
+                if known == 0 && !may_have_other_columns
                     || known_before.replace(known) == Some(known)
                 {
                     continue;
@@ -513,6 +533,9 @@ impl Erasure<'_> {
         }
         if target.report.kind != ErasureTargetKind::Source {
             problems.extend(self.describe_shared(target, &found, observations));
+        }
+        if observations.is_populated {
+            problems.extend(target.unknown_lineage.clone());
         }
         if found.shared_rows > 0 {
             problems.extend(target.layouts.values().flat_map(|it| it.doubts.clone()));

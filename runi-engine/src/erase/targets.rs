@@ -88,6 +88,8 @@ pub(super) struct ErasureTarget<'a> {
     /// Whether this is a source that reads the output of a removed sink. It is then searched like
     /// an output, including its old versions and the columns that its contract lacks.
     pub(super) is_former_output: bool,
+    /// The problem to report if it has any rows, because nothing says which code wrote them.
+    pub(super) unknown_lineage: Option<String>,
     pub(super) layouts: SearchLayouts,
     pub(super) report: ErasureTargetReport,
 }
@@ -229,6 +231,7 @@ pub(super) fn targets<'a>(
             contracts: search_contracts(dataset, &layout),
             includes_outputs: dataset.includes_outputs,
             is_former_output: false,
+            unknown_lineage: None,
             layouts: SearchLayouts::from([(Default::default(), layout)]),
             report,
         };
@@ -444,6 +447,7 @@ fn add_quarantines<'a>(
                     contracts: Vec::new(),
                     includes_outputs: false,
                     is_former_output: false,
+                    unknown_lineage: None,
                     layouts: layouts.clone(),
                     report,
                 });

@@ -5,7 +5,7 @@
 //! state, and downstream loads inherit them.
 
 use super::{ColumnId, RunFlows, ValueFlow, ValueFlows};
-use runi_io::dataset::{DatasetLayout, NO_ORIGIN, StoredColumn};
+use runi_io::dataset::{DatasetLayout, NO_ORIGIN, StoredColumn, UNKNOWN_ORIGIN};
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{NodeId, Pipeline, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,6 +97,15 @@ impl Origin {
         self.contract.is_empty() && self.field == NO_ORIGIN
     }
 
+    /// See [`UNKNOWN_ORIGIN`].
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.contract.is_empty() && self.field == UNKNOWN_ORIGIN
+    }
+
+    fn is_field(&self) -> bool {
+        !self.is_none() && !self.is_unknown()
+    }
+
     /// Malformed text gives a field that no contract has.
     pub(crate) fn parse(text: &str) -> Self {
         let is_sensitive = text.starts_with(SENSITIVE_PREFIX);
@@ -134,7 +143,7 @@ impl Origin {
     /// This origin after one more step.
     pub(crate) fn through(&self, step: Derivation) -> Self {
         let mut origin = self.clone();
-        if !self.is_none() {
+        if self.is_field() {
             origin.derivation = self.derivation.max(step);
         }
         origin
@@ -142,7 +151,7 @@ impl Origin {
 
     /// This origin after its values have passed a field that may be declared as personal data.
     pub(crate) fn labeled(mut self, is_sensitive: bool) -> Self {
-        self.is_sensitive |= is_sensitive && !self.is_none();
+        self.is_sensitive |= is_sensitive && self.is_field();
         self
     }
 
@@ -162,8 +171,8 @@ impl Origin {
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_none() {
-            return f.write_str(NO_ORIGIN);
+        if !self.is_field() {
+            return f.write_str(&self.field);
         }
         if self.is_sensitive {
             f.write_str(SENSITIVE_PREFIX)?;

@@ -98,8 +98,17 @@ impl Baseline {
             None => DatasetLayout::default(),
         };
 
+        if self.has_lost_loads(state) {
+            layout = layout.with_unknown_origins();
+        }
         layout.label_unmasked(&spec.masked_labels);
         layout
+    }
+
+    /// Whether there are signs of loads that no state records. The rows of another tool do not count:
+    /// like those of a source, they are what the contract declares.
+    pub(super) fn has_lost_loads(&self, state: Option<&DatasetState>) -> bool {
+        state.is_none() && self.integrity == RowIntegrity::Diverged
     }
 
     /// The stored tombstones, unless the table starts over.

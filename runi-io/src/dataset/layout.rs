@@ -47,6 +47,9 @@ pub struct GeneratedKeys {
 /// The [origin](StoredColumn::origins) of rows that lack a column, or do not get its value from any field.
 pub const NO_ORIGIN: &str = "none";
 
+/// The [origin](StoredColumn::origins) of rows whose state was lost.
+pub const UNKNOWN_ORIGIN: &str = "unknown";
+
 /// One column of a [`DatasetLayout`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredColumn {
@@ -77,7 +80,7 @@ pub struct StoredColumn {
     /// upstream datasets, and the fields that it references, each as `Contract.field`. The prefix
     /// `computed:` or `aggregated:` marks a field whose values are not simply copied, and `sensitive:`
     /// before it one that was read with `@pii` or `@access`. It is the union over all rows, so it includes the
-    /// lineage of earlier code, and may include [`NO_ORIGIN`].
+    /// lineage of earlier code, and may include [`NO_ORIGIN`] and [`UNKNOWN_ORIGIN`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub origins: BTreeSet<String>,
 }
@@ -237,6 +240,14 @@ impl DatasetLayout {
             (column.mask, column.mask_key) = (None, None);
         }
         layout
+    }
+
+    /// The layout of rows that any earlier code may have written.
+    pub(super) fn with_unknown_origins(mut self) -> Self {
+        for column in &mut self.columns {
+            column.origins = BTreeSet::from([UNKNOWN_ORIGIN.to_owned()]);
+        }
+        self
     }
 
     /// The names of the columns whose values have labels.

@@ -45,6 +45,7 @@ pub use evidence::{BatchEvidence, Measurement, OutputMeasure};
 pub use guard::{DeletePolicy, TargetChanges};
 pub use layout::{
     DatasetLayout, GeneratedKeys, HashScheme, LabelPendingIntervals, NO_ORIGIN, StoredColumn,
+    UNKNOWN_ORIGIN,
 };
 pub use load_id::{LOAD_COLUMN, LoadId, LoadSeries};
 pub use packed::{InvalidPage, PackedKey, PackedMap, PackedValue};

@@ -53,6 +53,10 @@ pub(crate) struct EraseArgs {
     /// covers all outputs in it
     #[arg(long, value_name = "PATH")]
     pub assume_deleted: Vec<String>,
+    /// Confirm that an output's older rows have the same kinds of keys as its current ones; a
+    /// parent path covers all outputs below it
+    #[arg(long, value_name = "PATH")]
+    pub assume_same_lineage: Vec<String>,
     #[command(flatten)]
     pub remote: RemoteJobArgs,
     /// Herd to erase from, if the workspace spans several
@@ -133,6 +137,7 @@ pub(crate) fn run_job(
         is_one_person: erasure.one_person,
         keeps_going: erasure.keep_going,
         assumed_deleted: erasure.assume_deleted.clone(),
+        assumed_same_lineage: erasure.assume_same_lineage.clone(),
         is_preview: !erasure.yes,
         other_readers,
     };
@@ -300,6 +305,7 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
         one_person: args.one_person,
         keep_going: args.keep_going,
         assume_deleted: args.assume_deleted.clone(),
+        assume_same_lineage: args.assume_same_lineage.clone(),
         yes: args.yes,
     })
 }

@@ -57,6 +57,7 @@ fn request(contract: &str, field: &str, value: &str) -> ErasureRequest {
         is_one_person: false,
         keeps_going: false,
         assumed_deleted: Vec::new(),
+        assumed_same_lineage: Vec::new(),
         is_preview: false,
         other_readers: Vec::new(),
     }

@@ -262,7 +262,12 @@ impl StateUpdate {
         self.update_times(before, &mut state, changes);
         state.layout = baseline.stored_layout(current, spec);
         let mut layout = self.next_layout(&state.layout, current);
-        layout.record_replacement(&state.layout, spec.started_at);
+        if baseline.has_lost_loads(current) {
+            let replaced = spec.layout.clone().with_unknown_origins();
+            layout.record_replacement(&replaced, spec.started_at);
+        } else {
+            layout.record_replacement(&state.layout, spec.started_at);
+        }
         state.replace_layout(layout);
         state.times.forget_sensitive(&state.layout);
         self.update_write_order(&mut state, changes);
