@@ -940,6 +940,14 @@ fn rewrites_reject_what_they_would_change() {
             "select regexp_replace(id, '(', '') as s from trades",
             "every row",
         ),
+        (
+            "select date_trunc(symbol, timestamp '2026-01-01') as t from trades",
+            "argument 1 of `date_trunc` must be a constant",
+        ),
+        (
+            "select case when quantity > 1 then digest(id, symbol) end as d from trades",
+            "argument 2 of `digest` must be a constant",
+        ),
         ("select id collate \"de\" as s from trades", "collation"),
         ("select div(random(), 2) as r from trades", "random value"),
         ("select mod(quantity) as m from trades", "cannot be called"),

@@ -42,6 +42,14 @@ const WITH_OPTIONS: [(&str, &[usize]); 15] = [
     ("to_char", &[0]),
 ];
 
+/// The functions that need the same option in all rows, and its position. No signature says so.
+const CONSTANT_OPTIONS: [(&str, usize); 4] = [
+    ("date_bin", 0),
+    ("date_trunc", 0),
+    ("digest", 1),
+    ("encode", 1),
+];
+
 /// The most bytes that all constant parts of one expression may have together.
 const CONSTANT_BUDGET: usize = 64 << 20;
 
@@ -62,6 +70,8 @@ pub(crate) fn find_failing_constants(
         errors.push(not_allowed(message, None, "use smaller values"));
         return;
     }
+
+    find_varying_options(expr, text, errors);
 
     let mut constants = Vec::new();
     if find_constants(expr, &mut constants) {
@@ -113,6 +123,27 @@ pub(crate) fn find_failing_constants(
     let _ = expr.apply(|part| {
         if let Some(example) = with_example_values(part, schema) {
             test(part, &example, "change the constant argument");
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+}
+
+/// Adds an error for each of the [`CONSTANT_OPTIONS`] that depends on the row.
+fn find_varying_options(expr: &Expr, text: &SqlText<'_>, errors: &mut Vec<SqlError>) {
+    // The closure never returns an error.
+    let _ = expr.apply(|part| {
+        if let Expr::ScalarFunction(call) = part
+            && let Some((name, position)) = CONSTANT_OPTIONS.iter().find(|it| it.0 == call.name())
+            && call.args.get(*position).is_some_and(Expr::any_column_refs)
+        {
+            let error = not_allowed(
+                format!("argument {} of `{name}` must be a constant", position + 1),
+                text.find_word(name),
+                "use `case` with one call for each value",
+            );
+            if !errors.contains(&error) {
+                errors.push(error);
+            }
         }
         Ok(TreeNodeRecursion::Continue)
     });

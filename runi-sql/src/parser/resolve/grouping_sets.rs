@@ -20,6 +20,9 @@ use std::ops::ControlFlow;
 /// DataFusion's limit. It also bounds the number of comparisons.
 const KEYS_MAX: usize = 64;
 
+/// A `cube` with this many elements has 4,096 sets, which is DataFusion's limit for a list of sets.
+const CUBE_ELEMENTS_MAX: usize = 12;
+
 /// The keys of a `group by` with grouping sets, as the select list is resolved from left to right.
 pub(super) struct GroupingKeys<'s> {
     /// The keys that are the position or the alias of an output column.
@@ -190,6 +193,53 @@ impl Resolver<'_, '_> {
 
         keys.outputs.push((output, is_referenced));
         Ok(())
+    }
+
+    /// Lists the sets of a resolved `rollup` or `cube` that has a composite element, as in
+    /// `rollup((a, b), c)`, or may repeat a key. The planner supports these only in `grouping sets`.
+    pub(super) fn enumerate_grouping_sets(&mut self, key: &mut Expr) -> Rewritten<()> {
+        let subsets: Vec<Vec<&Vec<Expr>>> = match &*key {
+            Expr::Rollup(elements) | Expr::Cube(elements) if self.are_plain_keys(elements) => {
+                return Ok(());
+            }
+            Expr::Rollup(elements) if elements.len() <= KEYS_MAX => (0..=elements.len())
+                .map(|length| elements.iter().take(length).collect())
+                .collect(),
+            Expr::Cube(elements) if elements.len() <= CUBE_ELEMENTS_MAX => {
+                let mut subsets = vec![Vec::new()];
+                for element in elements {
+                    let mut extended = subsets.clone();
+                    extended.iter_mut().for_each(|it| it.push(element));
+                    subsets.extend(extended);
+                }
+                subsets
+            }
+            _ => return Ok(()),
+        };
+
+        let mut sets = Vec::new();
+        for subset in subsets {
+            let keys = subset.into_iter().flatten();
+            let copies = keys.map(|key| self.expander.duplicate(key));
+            sets.push(copies.collect::<Rewritten<_>>()?);
+        }
+        *key = Expr::GroupingSets(sets);
+        Ok(())
+    }
+
+    /// Whether each element is one key, and reads other input columns than the rest.
+    fn are_plain_keys(&self, elements: &[Vec<Expr>]) -> bool {
+        let mut seen = BTreeSet::new();
+
+        elements.iter().all(|element| {
+            let [key] = element.as_slice() else {
+                return false;
+            };
+            // An alias has no inputs of its own, and may stand for any other key.
+            let inputs = input_columns(key, self.scopes.last());
+            let is_known = !inputs.is_empty() || elements.len() == 1;
+            is_known && inputs.into_iter().all(|name| seen.insert(name))
+        })
     }
 
     /// Rejects a key that is spelled like the output column `value`, but equivalent to an earlier one.

@@ -325,6 +325,7 @@ impl Resolver<'_, '_> {
             self.expressions(keys, names)?;
             for key in keys {
                 self.expand_grouping_sets(key, &select.projection)?;
+                self.enumerate_grouping_sets(key)?;
                 self.number_constant_group(key, &select.projection, &columns);
             }
         }
