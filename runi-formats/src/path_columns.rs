@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, FieldRef, Schema};
 use runi_io::cell::{CellKind, CellSpan};
 use runi_io::source::{DataFile, SchemaDrift, SourceSpec};
 use runi_io::{StorageError, hive};
+use runi_model::types::DataType as FieldType;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -22,13 +23,17 @@ pub(crate) fn values(
     file: &DataFile,
     has: impl Fn(&str) -> bool,
 ) -> PathValues {
-    let is_field = |name: &str| {
-        spec.contract
-            .is_some_and(|contract| contract.field(name).is_some())
-    };
+    let field = |name: &str| spec.contract.and_then(|contract| contract.field(name));
+    let is_binary = |name: &str| field(name).is_some_and(|field| field.ty == FieldType::Binary);
+
+    let binary = hive::binary_values(&file.name)
+        .filter(|(name, _)| is_binary(name))
+        .map(|(name, bytes)| (name, bytes.as_deref().map(partition_text)));
     hive::values(&file.name)
+        .filter(|(name, _)| !is_binary(name))
+        .chain(binary)
         .chain(crate::shapes::file_values(&spec.location.shape, file))
-        .filter(|(name, _)| is_field(name) && !has(name))
+        .filter(|(name, _)| field(name).is_some() && !has(name))
         .collect()
 }
 
@@ -74,10 +79,9 @@ impl ConstantColumn {
     /// When no text can be converted to this type.
     pub(crate) fn new(ty: &DataType, text: Option<&str>) -> Result<Self, StorageError> {
         if *ty == DataType::BinaryView {
-            let bytes = text.and_then(partition_bytes);
             return Ok(Self {
-                has_failed: text.is_some() && bytes.is_none(),
-                value: Arc::new(BinaryViewArray::from_iter([bytes])),
+                value: Arc::new(BinaryViewArray::from_iter([text.map(partition_bytes)])),
+                has_failed: false,
             });
         }
 
@@ -121,20 +125,21 @@ impl ConstantColumn {
 }
 
 /// The bytes of a binary [partition value]. Spark stores them as they are, and delta-rs spells out the
-/// escape sequence of each byte, as in `\u0001\u00FF`. `None` if the text still has other escapes, like a
-/// directory name that is not UTF-8.
+/// escape sequence of each byte, as in `\u0001\u00FF`.
 ///
 /// [partition value]: https://github.com/delta-io/delta/blob/master/PROTOCOL.md#partition-value-serialization
-fn partition_bytes(text: &str) -> Option<Vec<u8>> {
-    if text.contains('%') || text.contains("\\x") {
-        return None;
-    }
-
+fn partition_bytes(text: &str) -> Vec<u8> {
     let unescape = |escape: &[u8]| {
         let digits = escape.strip_prefix(b"\\u00")?;
         hex::decode(digits).ok()?.first().copied()
     };
 
     let unescaped: Option<Vec<u8>> = text.as_bytes().chunks(6).map(unescape).collect();
-    Some(unescaped.unwrap_or_else(|| text.as_bytes().to_vec()))
+    unescaped.unwrap_or_else(|| text.as_bytes().to_vec())
+}
+
+/// The inverse of [`partition_bytes`].
+fn partition_text(bytes: &[u8]) -> String {
+    let escapes: Vec<String> = bytes.iter().map(|byte| format!("\\u{byte:04X}")).collect();
+    escapes.concat()
 }

@@ -10,15 +10,26 @@ pub fn directory(column: &str, value: Option<&str>) -> String {
     format!("{}={}", escape(column), escape(value.unwrap_or(NULL)))
 }
 
-/// The partition columns and values in the path of a file, outermost first.
+/// The partition columns and values in the path of a file, outermost first. A value that is not
+/// UTF-8 stays escaped.
 pub fn values(path: &str) -> impl Iterator<Item = (String, Option<String>)> {
+    escaped_values(path).map(|(column, value)| (column, value.map(unescape)))
+}
+
+/// Like [`values`], for binary columns.
+pub fn binary_values(path: &str) -> impl Iterator<Item = (String, Option<Vec<u8>>)> {
+    let decode = |value| percent_encoding::percent_decode_str(value).collect();
+    escaped_values(path).map(move |(column, value)| (column, value.map(decode)))
+}
+
+fn escaped_values(path: &str) -> impl Iterator<Item = (String, Option<&str>)> {
     let directories = path
         .rsplit_once('/')
         .map_or("", |(directories, _)| directories);
     let named = directories
         .split('/')
         .filter_map(|directory| directory.split_once('='));
-    named.map(|(column, value)| (unescape(column), (value != NULL).then(|| unescape(value))))
+    named.map(|(column, value)| (unescape(column), (value != NULL).then_some(value)))
 }
 
 /// Percent-encodes every character that is special in a file system or a URL, as Hive does.

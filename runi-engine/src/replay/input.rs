@@ -64,8 +64,26 @@ pub(super) fn json_fields(contract: &Contract) -> Vec<&str> {
 }
 
 /// Adds the Hive partition columns from the file's path to a record.
-pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
-    let missing: JsonRecord = hive::values(file)
+pub(super) fn with_path(
+    mut record: JsonRecord,
+    file: &str,
+    contract: Option<&Contract>,
+) -> JsonRecord {
+    let is_binary = |name: &str| {
+        let field = contract.and_then(|contract| contract.field(name));
+        field.is_some_and(|field| field.ty == DataType::Binary)
+    };
+
+    let values = hive::values(file).zip(hive::binary_values(file));
+    let missing: JsonRecord = values
+        .map(|((name, text), (_, bytes))| {
+            let text = if is_binary(&name) {
+                bytes.map(hex::encode)
+            } else {
+                text
+            };
+            (name, text)
+        })
         .filter(|(name, _)| record.iter().all(|(own, _)| own != name))
         .collect();
     record.extend(missing);
@@ -125,7 +143,11 @@ pub(super) fn originals(
                 };
                 found.insert(
                     raw.number(at),
-                    with_path(raw.cells(at).into_iter().map(cell).collect(), &first.file),
+                    with_path(
+                        raw.cells(at).into_iter().map(cell).collect(),
+                        &first.file,
+                        Some(contract),
+                    ),
                 );
             }
             Ok(())

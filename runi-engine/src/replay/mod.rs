@@ -211,10 +211,14 @@ impl<'a> QuarantineReplay<'a> {
                 continue;
             };
             match self.check(record, &cells, &own, &schemes) {
-                Ok(group) => groups
-                    .entry(group)
-                    .or_default()
-                    .push((record, with_path(cells, &record.file))),
+                Ok(group) => {
+                    let mut sources = self.pipeline.sources();
+                    let source = sources.find(|(node, _)| node.id == group.0);
+                    let binding = source.and_then(|(_, source)| source.contract.as_ref());
+
+                    let cells = with_path(cells, &record.file, binding.map(|it| &it.contract));
+                    groups.entry(group).or_default().push((record, cells));
+                }
                 Err(error) => done.rejected.push(RejectedRecord {
                     id: record.id.clone(),
                     why: error.to_string(),

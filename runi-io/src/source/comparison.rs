@@ -68,8 +68,14 @@ impl ColumnComparison {
         let Some(text) = text else {
             return self.or_null;
         };
-        // Timestamp formats differ between writers.
-        if matches!(self.value.data_type(), DataType::Timestamp(..)) {
+        // Writers differ in how they format timestamps, and in how they escape bytes.
+        if matches!(
+            self.value.data_type(),
+            DataType::Timestamp(..)
+                | DataType::Binary
+                | DataType::LargeBinary
+                | DataType::BinaryView
+        ) {
             return true;
         }
         // A value that cannot be compared is read, and then filtered or quarantined.

@@ -485,8 +485,9 @@ def test_binary_partition_values_are_read_as_they_were_written(table):
 
     # Spark stores the bytes themselves.
     add = table.latest("add")
-    table.commit_actions({"add": add | {"partitionValues": {"v": "cafe"}}})
-    assert b"cafe" in [row["v"] for row in table.source_rows()]
+    for value in ["cafe", "50%", "a\\xb"]:
+        table.commit_actions({"add": add | {"partitionValues": {"v": value}}})
+        assert value.encode() in [row["v"] for row in table.source_rows()]
 
 
 def test_an_omitted_partition_column_must_be_written(table):
