@@ -239,7 +239,8 @@ fn output_reader(
                 "`{step}` is a quarantine, which can have sensitive values"
             ));
             Err(error.hint(format!(
-                "`runi repl --select {}` opens it without these values, and `:tables` has its name",
+                "`runi replay {0}` lists its records; `runi repl --select {0}` opens it without \
+                 these values, and `:tables` has its name",
                 pipeline.slug
             )))
         }

@@ -111,6 +111,7 @@ impl ScriptDialect for DuckDbDialect {
             StorageFormat::FixedWidth(_)
             | StorageFormat::Spreadsheet(_)
             | StorageFormat::Plugin(_) => return None,
+            StorageFormat::Csv(csv) if csv.null_padding => return None,
             StorageFormat::Csv(csv) => {
                 let delimiter = csv_character(csv.delimiter)?;
                 let quote = match csv.quote {

@@ -69,7 +69,7 @@ impl ScriptDialect for PostgresDialect {
             |compression: Compression| compression.resolve(&location.path) == Compression::None;
 
         let fill = match &location.format {
-            StorageFormat::Csv(csv) if is_plain(csv.compression) => {
+            StorageFormat::Csv(csv) if is_plain(csv.compression) && !csv.null_padding => {
                 let [null] = csv.nulls.as_slice() else {
                     return None;
                 };

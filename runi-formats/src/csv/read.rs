@@ -24,12 +24,7 @@ pub(crate) fn open(
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let CsvDialect {
-        delimiter,
-        header,
-        nulls,
-        ..
-    } = format;
+    let CsvDialect { header, .. } = format;
     let (quoting, framing) = record_syntax(format);
 
     let several = files.len() > 1;
@@ -44,7 +39,7 @@ pub(crate) fn open(
         let bad = |message: String| spec.bad_input(&file.name, message);
         let head = head(spec, &file, framing, 1)?;
         let first = head.records.first().map(|span| span.slice(&head.data));
-        let format = CsvFormat::new(*delimiter, quoting, nulls);
+        let format = CsvFormat::new(format, quoting);
         if *header {
             check_header(first, head.broken, &format, bad)?;
         }

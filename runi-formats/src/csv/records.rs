@@ -6,6 +6,7 @@ use crate::text::{
 use memchr::{memchr, memchr_iter};
 use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
+use runi_model::ir::CsvDialect;
 
 /// Other readers treat a bare carriage return as a line end.
 const RETURN: &str = "has a carriage return outside of quotes";
@@ -20,6 +21,8 @@ pub(crate) struct CsvFormat {
     empty_is_null: bool,
     /// The other null markers. They only apply to unquoted cells.
     nulls: Vec<Vec<u8>>,
+    /// Whether a record may omit its last cells.
+    null_padding: bool,
     columns: Vec<String>,
     /// The field of each column. `None` for unknown columns.
     targets: Vec<Option<usize>>,
@@ -31,10 +34,13 @@ pub(crate) struct CsvFormat {
 
 impl CsvFormat {
     /// The columns and the width are added later.
-    pub(crate) fn new(delimiter: u8, quoting: Option<Quoting>, nulls: &[String]) -> Self {
+    pub(crate) fn new(dialect: &CsvDialect, quoting: Option<Quoting>) -> Self {
+        let nulls = &dialect.nulls;
+
         Self {
-            delimiter,
+            delimiter: dialect.delimiter,
             quoting,
+            null_padding: dialect.null_padding,
             empty_is_null: nulls.iter().any(String::is_empty),
             nulls: nulls
                 .iter()
@@ -198,7 +204,7 @@ impl TextFormat for CsvFormat {
         if bare_return {
             return Err(RETURN.to_owned().into());
         }
-        if found == self.columns.len() {
+        if found == self.columns.len() || self.null_padding && found < self.columns.len() {
             return Ok(());
         }
         let cells = if found == 1 { "cell" } else { "cells" };
@@ -223,6 +229,15 @@ impl TextFormat for CsvFormat {
                 json: false,
             });
         });
+
+        if self.null_padding {
+            let omitted = self.columns.iter().skip(cells.len());
+            cells.extend(omitted.map(|column| RawCell {
+                column: column.clone(),
+                text: None,
+                json: false,
+            }));
+        }
         cells
     }
 }

@@ -86,6 +86,7 @@ fn an_override_of_a_source_equals_its_argument() {
         ("", "quote", "none"),
         ("", "quote", ""),
         ("", "escape", r"\\"),
+        ("", "null_padding", "true"),
         ("", "header", "false"),
         ("", "nulls", "NA"),
         ("", "compression", "gzip"),

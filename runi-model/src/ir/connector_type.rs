@@ -37,6 +37,7 @@ const OTHER_TYPES: &[ConnectorType] = &[
             ("header", Some("true")),
             ("quote", Some("\"")),
             ("escape", None),
+            ("null_padding", Some("false")),
             ("nulls", Some("")),
             ("compression", Some("auto")),
         ],

@@ -89,6 +89,9 @@ pub struct CsvDialect {
     /// Whether a backslash escapes a quote or a backslash in a quoted cell. Only for sources.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub backslash_escapes: bool,
+    /// Whether a record may omit its last cells, which are then null. Only for sources.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub null_padding: bool,
     /// Unquoted cells that mean null.
     pub nulls: Vec<String>,
     pub compression: Compression,
@@ -110,6 +113,7 @@ impl Default for CsvDialect {
             header: true,
             quote: Some(b'"'),
             backslash_escapes: false,
+            null_padding: false,
             nulls: vec![String::new()],
             compression: Compression::Auto,
         }

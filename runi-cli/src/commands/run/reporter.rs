@@ -21,7 +21,7 @@ use runi_engine::status::Status;
 use runi_model::diagnostics::run::RULE_FAILED;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
-use runi_model::record::{NotRunReason, RunRecord, RunStatus};
+use runi_model::record::{NotRunReason, RunRecord, RunStatus, StageKind};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -149,6 +149,9 @@ impl<'a> RunReporter<'a> {
             self.print(&problems(record));
         }
 
+        if self.is_shown && record.status == RunStatus::Succeeded {
+            warn_about_rejected_sources(record, self.shell);
+        }
         if self.args.profile {
             self.print_profile(outcome);
         }
@@ -262,4 +265,23 @@ fn totals(summary: &RunnerSummary) -> String {
         }
     }
     text
+}
+
+/// A source without any valid row is more likely misconfigured than dirty. An incremental one has
+/// still advanced its checkpoint, so fixing it does not load these rows.
+fn warn_about_rejected_sources(record: &RunRecord, shell: &Shell) {
+    for stage in &record.stages {
+        if stage.kind == StageKind::Source
+            && stage.rows_in > 1
+            && stage.quarantined == stage.rows_in
+        {
+            shell.warn(&format!(
+                "all {} rows of `{}` were quarantined; `runi replay {}` shows why, and how to load \
+                 them after a fix",
+                number(stage.rows_in),
+                stage.name,
+                record.slug
+            ));
+        }
+    }
 }

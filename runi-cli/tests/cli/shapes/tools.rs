@@ -246,3 +246,126 @@ fn the_input_of_a_golden_can_be_plain() {
         space.runi(&["test"]).exits(0);
     }
 }
+
+#[test]
+fn init_pads_short_records_unless_they_are_rare() {
+    let space = Space::empty();
+    space.write(
+        "data/releases.csv",
+        "version,released,ended\n1,2020-01-01,2021-01-01\n2,2022-01-01\n3\n4,2024-01-01,,extra\n",
+    );
+    space.write(
+        "data/sales.csv",
+        format!("id,amount\n{}Total\nSigned\n", "1,10\n".repeat(10)),
+    );
+
+    space.runi(&["init", "--from", "data"]).exits(0);
+    space.runi(&["run"]).exits(0);
+
+    let releases = space.table("out/releases.parquet");
+    let released: Vec<_> = releases
+        .iter()
+        .map(|it| it["released"].as_deref())
+        .collect();
+    assert_eq!(released, [Some("2020-01-01"), Some("2022-01-01"), None]);
+    assert_eq!(space.table("out/sales.parquet").len(), 10);
+}
+
+#[test]
+fn init_does_not_take_the_names_of_people_for_a_key() {
+    let space = Space::empty();
+    let rows: Vec<String> = (0..30).map(|it| format!("n{it},x\n")).collect();
+    space.write(
+        "data/people.csv",
+        format!("first_name,a\n{}", rows.concat()),
+    );
+    space.write("data/airports.csv", format!("faa,a\n{}", rows.concat()));
+
+    space.runi(&["init", "--from", "data"]).exits(0);
+
+    assert!(!space.text("contracts/people.contract").contains("@key"));
+    assert!(
+        space
+            .text("contracts/airports.contract")
+            .contains("@key(faa")
+    );
+}
+
+/// A workspace that merges the new rows of the CSV files in `in`, with more source `arguments`.
+fn merged_rows(fields: &str, arguments: &str) -> Space {
+    let space = Space::empty();
+    space.write("Runi.toml", "[workspace]\nname = \"w\"\n");
+    space.write(
+        "contracts/row.contract",
+        format!("Contract: Row\n  @key(id)\n  id  int64  @required\n  {fields}\n"),
+    );
+    space.write(
+        "features/load.dsl",
+        format!(
+            "Feature: F\n\nScenario: load\n  \
+             @source(type=csv, path=\"in\", contract=Row{arguments}) as rows\n  \
+             @sink(type=delta, path=\"out/rows\", contract=Row, mode=merge)\n"
+        ),
+    );
+    space
+}
+
+#[test]
+fn a_run_warns_if_a_source_has_no_valid_row() {
+    let space = merged_rows("day  date", ", since=last");
+    space.write("in/1.csv", "id,day\n1,2012/01/01\n2,2012/01/02\n");
+    let warning = "all 2 rows of `rows` were quarantined; `runi replay load`";
+
+    space.runi(&["run"]).exits(0).stderr_has(&[warning]);
+
+    space.write("in/2.csv", "id,day\n3,2012-01-03\n4,2012/01/04\n");
+    let output = space.runi(&["run"]).exits(0);
+    assert!(!output.stderr.contains("were quarantined"));
+}
+
+#[test]
+fn a_padded_record_must_have_its_required_fields() {
+    let space = merged_rows("amount  int64  @required", ", null_padding=true");
+    space.write("in/1.csv", "id,amount\n1,10\n2\n");
+
+    space.runi(&["run"]).exits(0).stdout_has(&["1 quarantined"]);
+
+    assert_eq!(space.table("out/rows").len(), 1);
+}
+
+#[test]
+fn a_sink_has_no_null_padding() {
+    let space = merged_rows("", "");
+    let sink = "type=csv, null_padding=true, path=\"out/rows.csv\", contract=Row)";
+    space.replace(
+        "features/load.dsl",
+        "type=delta, path=\"out/rows\", contract=Row, mode=merge)",
+        sink,
+    );
+
+    let output = space.runi(&["check"]).exits(1);
+    assert!((output.stdout + &output.stderr).contains("a sink has no argument `null_padding=`"));
+}
+
+#[test]
+fn a_binary_partition_value_is_percent_decoded() {
+    let space = merged_rows("tag  binary", "");
+    space.replace(
+        "features/load.dsl",
+        "@sink(type=delta, path=\"out/rows\", contract=Row, mode=merge)",
+        "@do select encode(tag, 'hex') as tag from rows order by id\n  \
+         @sink(type=csv, path=\"out/tags.csv\")",
+    );
+    for (id, value) in ["%FF%01", "50%25", "a"].iter().enumerate() {
+        space.write(&format!("in/tag={value}/1.csv"), format!("id\n{id}\n"));
+    }
+
+    space.runi(&["run"]).exits(0);
+
+    assert_eq!(space.text("out/tags.csv"), "tag\nff01\n353025\n61\n");
+
+    // A filter must not skip the partition by its escaped text.
+    space.replace("features/load.dsl", "order by id", "where tag = X'61'");
+    space.runi(&["run"]).exits(0);
+    assert_eq!(space.text("out/tags.csv"), "tag\n61\n");
+}

@@ -302,6 +302,18 @@ fn a_backslash_escapes_quotes_and_backslashes_in_quoted_cells() {
 }
 
 #[test]
+fn null_padding_completes_short_records() {
+    assert_dialect_reads(
+        CsvDialect {
+            null_padding: true,
+            ..CsvDialect::default()
+        },
+        "a,b\n1,x\n2\n\n\"3,\"\n4",
+        &[["1", "x"], ["2", "∅"], ["3,", "∅"], ["4", "∅"]],
+    );
+}
+
+#[test]
 fn null_words_are_null_only_without_quotes() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("x.tsv"), "NA\t'NA'\t\n").unwrap();
@@ -312,6 +324,7 @@ fn null_words_are_null_only_without_quotes() {
             header: false,
             quote: Some(b'\''),
             backslash_escapes: false,
+            null_padding: false,
             nulls: vec!["NA".into()],
             compression: Compression::None,
         }),

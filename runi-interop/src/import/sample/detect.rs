@@ -87,6 +87,7 @@ pub(super) fn detect(
                     ..CsvDialect::default()
                 });
                 found.skip_ambiguous_columns(delimiter, path)?;
+                found.add_null_padding(path)?;
                 found.add_notation(path)?;
             }
         }
@@ -143,6 +144,29 @@ impl DetectedFormat {
             skipped.join(", ")
         ));
         self.columns = Some(contract);
+        Ok(())
+    }
+
+    /// Turns on `null_padding` if more than a quarter of the first records omit their last cells. A
+    /// few short ones are more likely a footer, or damaged.
+    fn add_null_padding(&mut self, path: &Path) -> Result<(), ImportError> {
+        let mut padded = self.location.clone();
+        if let ir::StorageFormat::Csv(dialect) = &mut padded.format {
+            dialect.null_padding = true;
+        }
+
+        let count = |location: &DataLocation| -> Result<usize, ImportError> {
+            let batch = first_batch(location, self.columns.as_ref(), path)?;
+            Ok(batch.map_or(0, |batch| batch.num_rows()))
+        };
+        let records = count(&padded)?;
+        let short = records.saturating_sub(count(&self.location)?);
+
+        if short > 1 && short > records / 4 {
+            let remark = "many records omit their last cells, which are read as null";
+            self.remarks.push(remark.to_owned());
+            self.location = padded;
+        }
         Ok(())
     }
 
@@ -487,6 +511,9 @@ pub(super) fn arguments(location: &DataLocation) -> Vec<String> {
     all.extend(order.map(|(name, _)| format!("date_order={name}")));
     all.extend((shape.skip > 0).then(|| format!("skip={}", shape.skip)));
 
+    if matches!(&location.format, ir::StorageFormat::Csv(csv) if csv.null_padding) {
+        all.push("null_padding=true".to_owned());
+    }
     if let ir::StorageFormat::Spreadsheet(sheet) = &location.format {
         all.extend((sheet.header != 1).then(|| format!("header={}", sheet.header)));
     }

@@ -63,7 +63,9 @@ pub(super) fn guess(
     }
 
     if contract.keys.is_empty() && !sample.is_partial {
+        // The names of people are only unique by chance.
         let first = sample.columns.first().map(|column| column.name.as_str());
+        let first = first.filter(|name| value::personal_data(name, None) != Some("name"));
         let column = unique
             .iter()
             .find(|name| looks_like_key(name))

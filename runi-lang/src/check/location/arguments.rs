@@ -115,6 +115,7 @@ impl EndpointArguments<'_, '_> {
                     header,
                     quote,
                     backslash_escapes,
+                    null_padding: self.null_padding(),
                     nulls: self.nulls(),
                     compression: self.compression(&path),
                 };
@@ -474,6 +475,16 @@ impl EndpointArguments<'_, '_> {
         };
         self.report(value.span, message.to_owned(), help);
         false
+    }
+
+    fn null_padding(&mut self) -> bool {
+        if self.kind == EndpointKind::Sink && self.values.contains_key("null_padding") {
+            let message = "a sink has no argument `null_padding=`".to_owned();
+            let help = "remove it; a sink writes all cells of a record";
+            self.report_at("null_padding", message, help);
+            return false;
+        }
+        self.boolean("null_padding", false)
     }
 
     fn character(&mut self, key: &str, default: u8) -> u8 {
