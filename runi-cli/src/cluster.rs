@@ -13,6 +13,7 @@ use runi_model::diagnostics;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::error::Error as _;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tonic::{Code, Request, Response, Status};
@@ -38,6 +39,15 @@ impl ClusterSession {
     /// Whether the user has credentials for a cluster, or has named a file with them.
     pub(crate) fn is_configured() -> Result<bool, CommandError> {
         Ok(std::env::var_os(VARIABLE).is_some() || SavedCredentials::read()?.is_some())
+    }
+
+    /// Whether all servers are on this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        let mut addresses = self.login().location().addresses.into_iter();
+        addresses.all(|it| {
+            it.parse::<SocketAddr>()
+                .is_ok_and(|it| it.ip().is_loopback())
+        })
     }
 
     pub(crate) fn connect() -> Result<Self, CommandError> {

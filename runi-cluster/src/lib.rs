@@ -51,6 +51,7 @@ mod util;
 
 pub use auth::audit_archive::AuditArchive;
 pub use auth::encryption::InvalidRecipient;
+pub use auth::secrets::secret_scope;
 pub use deploy::sandbox::SliceLauncher;
 pub use membership::backup::BackupSchedule;
 pub use membership::error::NodeError;

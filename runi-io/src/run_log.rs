@@ -407,6 +407,18 @@ impl RunLog {
         Ok(summaries)
     }
 
+    /// Like [`RunLog::summaries`], for the runs that a cluster has made in this workspace. `state` is
+    /// the [`cluster_state`](runi_model::ir::Pipeline::cluster_state) of their scenario.
+    ///
+    /// # Errors
+    /// When that log cannot be read.
+    pub fn cluster_summaries(&self, state: &str) -> Result<Vec<RunSummary>, StorageError> {
+        let mut summaries = Vec::new();
+        let log = format!("{state}/{LOG}");
+        self.for_each_line_of(&log, |line| summaries.extend(RunSummary::parse(line)))?;
+        Ok(summaries)
+    }
+
     /// All breaks in the chain; empty if it is intact.
     ///
     /// # Errors
@@ -442,10 +454,15 @@ impl RunLog {
     }
 
     /// Passes each line to `visit`, including an incomplete last one.
-    fn for_each_line(&self, mut visit: impl FnMut(&str)) -> Result<(), StorageError> {
-        let failed = |error: std::io::Error| StorageError::io("read", &self.path)(error);
-        let file = File::open(state::readable_path(&self.root, LOG)?);
-        let Some(file) = if_found(file).map_err(failed)? else {
+    fn for_each_line(&self, visit: impl FnMut(&str)) -> Result<(), StorageError> {
+        self.for_each_line_of(LOG, visit)
+    }
+
+    /// `log` is relative to `.runi`.
+    fn for_each_line_of(&self, log: &str, mut visit: impl FnMut(&str)) -> Result<(), StorageError> {
+        let path = state::readable_path(&self.root, log)?;
+        let failed = |error: std::io::Error| StorageError::io("read", &path)(error);
+        let Some(file) = if_found(File::open(&path)).map_err(failed)? else {
             return Ok(());
         };
 

@@ -12,7 +12,12 @@ use prost::Message;
 use runi_api::json;
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
-use runi_api::v1::{ApplyRequest, ListScenariosRequest, Plan, Run, Scenario};
+use runi_api::v1::{ApplyRequest, ListScenariosRequest, Plan, Run, Scenario, SetSecretRequest};
+use runi_cluster::secret_scope;
+use runi_io::secret::{SecretOrigin, SecretOrigins, find_key};
+use runi_lang::workspace::manifest::SecretSource;
+use runi_sbom::Artifact;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tonic::{Code, Response};
 
@@ -59,7 +64,11 @@ pub(super) fn exec(
 ) -> Result<Exit, CommandError> {
     let cluster = ClusterSession::connect()?;
     let Some(path) = &args.plan else {
-        let make_plan = || plan::make(&cluster, &args.source, global, shell);
+        let make_plan = || {
+            let (plan, artifact) = plan::make(&cluster, &args.source, global, shell)?;
+            share_generated_keys(&cluster, &plan, &artifact, global, shell)?;
+            Ok(plan)
+        };
         return plan_and_execute(&cluster, make_plan, &args.options, shell);
     };
 
@@ -71,6 +80,81 @@ pub(super) fn exec(
     })?;
     plan::check_directories(&plan, global, shell)?;
     execute(&cluster, &plan, &args.options, shell)?.ok_or_else(stale_plan)
+}
+
+/// Gives a cluster that runs `dev` in this workspace the keys of local runs, unless it has its own.
+/// Both write the same outputs, so with different keys, each would reject the rows of the other.
+fn share_generated_keys(
+    cluster: &ClusterSession,
+    plan: &Plan,
+    artifact: &Artifact,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    // Another machine may have a directory with the same path.
+    if !cluster.is_local() {
+        return Ok(());
+    }
+
+    let settings = plan::settings(artifact)?;
+    let environment = settings.environments.get(&plan.environment);
+    let (Some(environment), Some(root)) = (
+        environment.filter(|it| it.is_dev()),
+        plan::shared_root(plan, global),
+    ) else {
+        return Ok(());
+    };
+
+    let mut keys = BTreeSet::new();
+    let pipelines = artifact.plan(&environment.name).ok().flatten();
+    for pipeline in pipelines.iter().flatten() {
+        let herd = pipeline.herd_in(&plan.workspace);
+        let is_generated = |it: &&String| environment.secret(it) == Some(SecretSource::Generate);
+        let references = pipeline.secrets().filter(is_generated);
+        keys.extend(references.map(|reference| (herd.clone(), reference)));
+    }
+
+    for (herd, reference) in keys {
+        let origins = SecretOrigins::from([(reference.clone(), SecretOrigin::Generated)]);
+        // If local runs cannot have a key, the cluster generates one.
+        let (Some((_, name)), Ok(key)) = (
+            secret_scope(reference, &herd).filter(|(owner, _)| *owner == herd),
+            find_key(reference, &origins, &root),
+        ) else {
+            continue;
+        };
+
+        let request = idempotent(SetSecretRequest {
+            herd: herd.clone(),
+            name: name.to_owned(),
+            environment: environment.name.clone(),
+            value: key.to_vec().into(),
+            force: false,
+            generated: true,
+        });
+        let outcome = cluster.call(async |client| match client.set_secret(request()).await {
+            Err(status)
+                if matches!(status.code(), Code::AlreadyExists | Code::PermissionDenied) =>
+            {
+                Ok(Response::new(status.code()))
+            }
+            response => response.map(|_| Response::new(Code::Ok)),
+        })?;
+
+        let key = format!("the key `{herd}/{name}` of local runs");
+        match outcome {
+            Code::Ok => shell.status(
+                StatusTone::Note,
+                "Shared",
+                &format!("{key} with the cluster"),
+            ),
+            Code::PermissionDenied => shell.note(&format!(
+                "you may not store {key} in the cluster, so the two may mask values differently"
+            )),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Makes a plan and applies it. A run that ends in between can make it stale, so it tries again.

@@ -203,7 +203,7 @@ fn plan(
     };
     let made = ClusterSession::connect()
         .and_then(|cluster| super::plan::make(&cluster, &source, global, shell));
-    made.map_err(|error| {
+    made.map(|(plan, _)| plan).map_err(|error| {
         if error.is_reported {
             has_problems()
         } else {

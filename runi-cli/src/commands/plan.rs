@@ -64,7 +64,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let cluster = ClusterSession::connect()?;
-    let plan = make(&cluster, &args.source, global, shell)?;
+    let (plan, _) = make(&cluster, &args.source, global, shell)?;
     match args.format {
         DataFormat::Human => print(&plan, shell),
         DataFormat::Json => shell.print_json(&runi_api::json::value(&plan))?,
@@ -98,14 +98,14 @@ pub(super) fn make(
     source: &PlanSource,
     global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Plan, CommandError> {
+) -> Result<(Plan, Artifact), CommandError> {
     let artifact = artifact::open_or_build(source.artifact.as_ref(), global, shell)?;
     check_environment(&artifact, &global.environment())?;
     let plan = request_plan(cluster, &artifact, source, global, shell)?;
 
     check_directories(&plan, global, shell)?;
     warn_about_shared_outputs(&artifact, &plan, global, shell)?;
-    Ok(plan)
+    Ok((plan, artifact))
 }
 
 /// The cluster verifies an artifact before it reads it, so it would reject a misspelled environment
@@ -124,7 +124,7 @@ fn check_environment(artifact: &Artifact, environment: &str) -> Result<(), Comma
     ))
 }
 
-fn settings(artifact: &Artifact) -> Result<manifest::WorkspaceManifest, CommandError> {
+pub(super) fn settings(artifact: &Artifact) -> Result<manifest::WorkspaceManifest, CommandError> {
     let files = artifact.files()?;
     let text = files.get(manifest::FILE).map_or(&[][..], Vec::as_slice);
     Ok(manifest::read(manifest::FILE, &String::from_utf8_lossy(text)).manifest)
@@ -184,6 +184,14 @@ fn is_same_path(one: &Path, other: &Path) -> bool {
     real(one).is_some_and(|one| Some(one) == real(other))
 }
 
+/// The root of the current workspace, if the cluster resolves relative paths against it.
+pub(super) fn shared_root(plan: &Plan, global: &GlobalArgs) -> Option<PathBuf> {
+    WorkingCopy::find(global.directory()).filter(|root| {
+        let mut directories = plan.working_directories.iter();
+        directories.any(|directory| is_same_path(root, Path::new(directory)))
+    })
+}
+
 /// Warns if the cluster would write an output of local runs. It only knows the environments that are
 /// deployed, and rejects their conflicts itself.
 fn warn_about_shared_outputs(
@@ -206,10 +214,7 @@ fn warn_about_shared_outputs(
         return Ok(());
     };
 
-    let runs_here = WorkingCopy::find(global.directory()).is_some_and(|root| {
-        let mut directories = plan.working_directories.iter();
-        directories.any(|directory| is_same_path(&root, Path::new(directory)))
-    });
+    let runs_here = shared_root(plan, global).is_some();
     let has_same_servers =
         deployed.connections == local.connections && deployed.stores == local.stores;
     let is_same_storage = |location: &&String| {

@@ -11,6 +11,7 @@ use runi_api::v1::{
     SliceUsage, Usage,
 };
 use runi_catalog::IntervalRange;
+use runi_model::record::RunRecord;
 use std::time::{Duration, SystemTime};
 
 /// The state of a run in lower case, such as `running`.
@@ -482,4 +483,11 @@ pub(crate) fn print_state(run: &Run, shell: &Shell) {
         format!(" on `{}`", run.agent)
     };
     shell.status(tone, word, &format!("`{}`{agent}{reason}", title(run)));
+
+    let record = serde_json::from_str::<RunRecord>(&run.record).ok();
+    if let Some(error) = record.and_then(|record| record.error)
+        && run.state() == State::Failed
+    {
+        shell.help(&format!("run `runi explain {}` for details", error.code));
+    }
 }

@@ -39,7 +39,7 @@ struct SecretVersion {
     version: u32,
     changed: SystemTime,
     changed_by: String,
-    /// Whether the cluster has generated the value.
+    /// Whether Runi has generated the value, in the cluster or for local runs.
     is_generated: bool,
     /// The ciphertext, in Base64.
     sealed: String,
@@ -73,7 +73,8 @@ pub(crate) fn secret_arguments(herd: &HerdId, name: &str) -> String {
 }
 
 /// Parses a reference into herd and name. `own` is the herd of the referring scenario.
-pub(crate) fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r str, &'r str)> {
+#[must_use]
+pub fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r str, &'r str)> {
     let (scope, name) = reference.strip_prefix(SCHEME)?.split_once('/')?;
     Some((if scope == OWN_SCOPE { own } else { scope }, name))
 }
@@ -83,6 +84,8 @@ pub(crate) fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r 
 pub(crate) enum SecretChange<'v> {
     /// Stores a value that the caller supplies.
     Set(&'v [u8]),
+    /// Stores a key that the caller has generated, unless the secret already exists.
+    Import(&'v [u8]),
     /// Generates a key, unless the secret already exists.
     GenerateIfMissing,
     /// Replaces a generated key with a new one.
@@ -105,16 +108,18 @@ fn check_change(
     let secret = format!("`{}/{name}` in `{}`", herd.name(), herd.environment());
     let Some(current) = versions.last() else {
         return match change {
-            SecretChange::Set(_) | SecretChange::GenerateIfMissing => Ok(()),
+            SecretChange::Set(_) | SecretChange::Import(_) | SecretChange::GenerateIfMissing => {
+                Ok(())
+            }
             _ => Err(Status::not_found(format!("there is no secret {secret}"))),
         };
     };
 
     let has_generated = versions.iter().any(|version| version.is_generated);
     match change {
-        SecretChange::GenerateIfMissing => Err(Status::already_exists(format!(
-            "the secret {secret} already exists"
-        ))),
+        SecretChange::Import(_) | SecretChange::GenerateIfMissing => Err(Status::already_exists(
+            format!("the secret {secret} already exists"),
+        )),
         SecretChange::Remove if has_generated && !force => {
             Err(Status::failed_precondition(format!(
                 "{secret} has a generated key: without it, existing encrypted rows can never be \
@@ -242,6 +247,7 @@ impl SecretStore {
     ) -> Result<Option<SecretVersion>, Status> {
         let (value, is_generated, by) = match change {
             SecretChange::Set(value) => (Zeroizing::new(value.to_vec()), false, by),
+            SecretChange::Import(value) => (Zeroizing::new(value.to_vec()), true, by),
             SecretChange::GenerateIfMissing | SecretChange::Rotate => {
                 let key = URL_SAFE_NO_PAD.encode(*random::<32>()?);
                 (Zeroizing::new(key.into_bytes()), true, GENERATED)

@@ -189,6 +189,9 @@ pub struct RunOptions {
     pub slices: BTreeMap<String, StepSlice>,
     /// Where to resolve each secret reference.
     pub secrets: SecretOrigins,
+    /// Whether the status of a scenario that a cluster runs in this workspace assumes the keys that
+    /// the cluster has generated. A local run has other keys, so only inspections may set it.
+    pub assumes_cluster_keys: bool,
     /// What `now()` returns. `None` means the start of the run.
     pub clock: Option<RunClock>,
     /// Set this to true to stop the run.
@@ -236,6 +239,7 @@ impl RunOptions {
             pushdown: true,
             slices: BTreeMap::new(),
             secrets: SecretOrigins::new(),
+            assumes_cluster_keys: false,
             clock: None,
             interrupt: Arc::new(AtomicBool::new(false)),
             progress: Arc::new(InputProgress::default()),

@@ -16,7 +16,8 @@ use crate::run::datasets::path_without_server;
 use runi_io::dataset::{
     DatasetState, Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset,
 };
-use runi_io::secret::find_key;
+use runi_io::run_log::RunLog;
+use runi_io::secret::{SecretOrigin, find_key};
 use runi_io::source::FileListing;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{
@@ -954,20 +955,47 @@ pub(crate) fn have_different_keys(left: &RunRecord, right: &RunRecord) -> bool {
 
 /// The keys for masks and encrypted files.
 fn keys(pipeline: &Pipeline, options: &RunOptions) -> Vec<Input> {
+    let local_version = |reference: &str| match find_key(reference, &options.secrets, &options.root)
+    {
+        Ok(key) => {
+            let derived = blake3::derive_key("runi 2026 version of a key", &key);
+            Version::Known(Fingerprint::of([derived]))
+        }
+        Err(_) => Version::Unreadable,
+    };
+
     let input = |reference: &String| {
-        let version = match find_key(reference, &options.secrets, &options.root) {
-            Ok(key) => {
-                let derived = blake3::derive_key("runi 2026 version of a key", &key);
-                Version::Known(Fingerprint::of([derived]))
-            }
-            Err(_) => Version::Unreadable,
-        };
+        let name = format!("{KEY_INPUT}{reference}");
+        let is_generated = options.secrets.get(reference) == Some(&SecretOrigin::Generated);
+        let deployed = (is_generated && options.assumes_cluster_keys)
+            .then(|| version_in_cluster(pipeline, &name, options))
+            .flatten();
+
+        let version = deployed.map_or_else(|| local_version(reference), Version::Known);
         Input {
-            name: format!("{KEY_INPUT}{reference}"),
+            name,
             observed: version.into(),
         }
     };
     pipeline.secrets().map(input).collect()
+}
+
+/// The version of an input in the last run that a cluster has made in this workspace.
+fn version_in_cluster(
+    pipeline: &Pipeline,
+    input: &str,
+    options: &RunOptions,
+) -> Option<Fingerprint> {
+    let state = pipeline.cluster_state(&options.project);
+    let runs = RunLog::at(&options.root).cluster_summaries(&state).ok()?;
+
+    let version = runs
+        .iter()
+        .rev()
+        .find_map(|it| it.input_versions.get(input))?;
+    u64::from_str_radix(version, 16)
+        .ok()
+        .map(Fingerprint::from_bits)
 }
 
 /// What affects a run but not its rows, and so is not a part of its code.

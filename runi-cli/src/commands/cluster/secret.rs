@@ -110,6 +110,7 @@ impl SecretCommand {
                     environment,
                     value: value.as_bytes().to_vec().into(),
                     force: args.force,
+                    generated: false,
                 };
                 let request = idempotent(request);
                 let call = async |client: &mut Client| client.set_secret(request()).await;

@@ -4,6 +4,7 @@ use crate::error::CommandError;
 use runi_engine::run::RunOptions;
 use runi_engine::status::{DatasetWriter, ScenarioState};
 use runi_io::dataset::Resolution;
+use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::cluster::DEPLOYED_OUTPUTS;
 use runi_model::ir::Pipeline;
@@ -11,12 +12,15 @@ use runi_model::text::shell_word;
 use std::fs;
 use std::path::PathBuf;
 
+/// Rejects a local run that would interfere with a deployed scenario.
+pub(crate) fn check(pipelines: &[Pipeline], options: &RunOptions) -> Result<(), CommandError> {
+    check_no_cluster_keys(pipelines, options)?;
+    check_not_deployed(pipelines, options)
+}
+
 /// Rejects a run that would change the outputs of a deployed scenario, unless it is that very scenario
 /// with the same code, or a flag says that the outputs are to be replaced.
-pub(super) fn check_not_deployed(
-    pipelines: &[Pipeline],
-    options: &RunOptions,
-) -> Result<(), CommandError> {
+fn check_not_deployed(pipelines: &[Pipeline], options: &RunOptions) -> Result<(), CommandError> {
     if options.force || options.resolution != Resolution::Strict || !has_deployments(options) {
         return Ok(());
     }
@@ -27,11 +31,7 @@ pub(super) fn check_not_deployed(
             continue;
         };
 
-        let own = DatasetWriter {
-            workspace: &options.project,
-            environment: &pipeline.environment,
-            scenario: &pipeline.slug,
-        };
+        let own = writer_of(pipeline, options);
         let affected = if is_deployed(own, options) && state.writers().any(|it| it == own) {
             state.has_load_of_other_code().then_some(own)
         } else {
@@ -43,6 +43,45 @@ pub(super) fn check_not_deployed(
         }
     }
     Ok(())
+}
+
+/// Rejects a run of a deployed scenario whose key the cluster has generated, whatever its flags are.
+/// It would write values that the cluster cannot reproduce.
+fn check_no_cluster_keys(pipelines: &[Pipeline], options: &RunOptions) -> Result<(), CommandError> {
+    let is_generated =
+        |reference: &&String| options.secrets.get(*reference) == Some(&SecretOrigin::Generated);
+
+    for pipeline in pipelines {
+        let Some(reference) = pipeline.secrets().find(is_generated) else {
+            continue;
+        };
+
+        let Pipeline {
+            slug, environment, ..
+        } = pipeline;
+        if is_deployed(writer_of(pipeline, options), options) {
+            let message = format!(
+                "a cluster runs `{slug}` in `{environment}`, and only the cluster has the key \
+                 `{reference}`"
+            );
+            let hint = format!(
+                "run it there with `runi runs trigger {slug} --env {}`",
+                shell_word(environment)
+            );
+            return Err(CommandError::problems(message)
+                .hint(hint)
+                .explained(DEPLOYED_OUTPUTS.id));
+        }
+    }
+    Ok(())
+}
+
+fn writer_of<'a>(pipeline: &'a Pipeline, options: &'a RunOptions) -> DatasetWriter<'a> {
+    DatasetWriter {
+        workspace: &options.project,
+        environment: &pipeline.environment,
+        scenario: &pipeline.slug,
+    }
 }
 
 /// Whether a cluster has run scenarios here outside of `dev`. It saves reading the states.

@@ -1,6 +1,6 @@
 //! `runi run`: runs the scenarios that are not fresh, and prints the outcome of each.
 
-mod deployed;
+pub(super) mod deployed;
 mod failure;
 mod follow;
 mod preview;
@@ -247,6 +247,10 @@ pub(super) fn exec(
         disable_huge_pages();
     }
 
+    if global.slice.is_none() && !args.dry_run {
+        deployed::check(pipelines, &options)?;
+    }
+
     let request = request(args, global, pipelines, &options);
     if args.is_preview() {
         let plans = Runner::new(pipelines, &options, &request)?.preview();
@@ -254,9 +258,6 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    if global.slice.is_none() {
-        deployed::check_not_deployed(pipelines, &options)?;
-    }
     if args.follow
         && global.slice.is_some()
         && let Some(pipeline) = pipelines.first()

@@ -1,7 +1,7 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
 use super::events::WatchReporter;
-use crate::commands::run::{not_run_reason, print_conflict_retry, print_retry};
+use crate::commands::run::{deployed, not_run_reason, print_conflict_retry, print_retry};
 use crate::comparison;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
@@ -84,6 +84,8 @@ pub(super) fn run(
         RecoveryPolicy::StopOnConflict,
         events.shell,
     )?;
+
+    deployed::check(pipelines, options)?;
 
     // The session has already selected the scenarios that an edit affects.
     let request = RunnerRequest {

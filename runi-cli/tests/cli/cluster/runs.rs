@@ -112,6 +112,66 @@ fn a_plan_names_changes_and_is_rejected_when_it_is_stale() {
 }
 
 #[test]
+fn local_runs_and_a_cluster_in_their_workspace_share_the_keys_of_dev() {
+    let local: &[&str] = &["run", "--force"];
+    let deploy: &[&str] = &["apply", "--wait"];
+
+    for (first, second) in [(local, deploy), (deploy, local)] {
+        let space = trades();
+        let root = space.root();
+        let cluster = Cluster::start(root);
+
+        cluster.text(root, first);
+        cluster.text(root, second);
+        cluster.text(root, &["runs", "trigger", "--force", "--wait"]);
+        cluster.text(root, local);
+    }
+}
+
+#[test]
+fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
+    let space = Space::empty();
+    let root = space.root();
+    space.write(
+        "Runi.toml",
+        "[workspace]\nname = \"shop\"\n\n[env.prod]\noutputs = \"prod\"\n\
+         secrets = { \"secret://workspace/mask-key\" = { generate = true } }\n",
+    );
+    space.write(
+        "contracts/row.contract",
+        "Contract: Row\n  email  string  @pii(email) @mask(hash)\n",
+    );
+    space.write(
+        "features/load.dsl",
+        "Feature: F\n\nScenario: load\n  \
+         @source(type=csv, path=\"rows.csv\", contract=Row) as rows\n  \
+         @sink(type=csv, path=\"out/rows.csv\", contract=Row)\n",
+    );
+    space.write("rows.csv", "email\nann@example.com\n");
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--env", "prod", "--wait"]);
+    let deployed = space.text("prod/out/rows.csv");
+    let status = || cluster.json(root, &["ls", "--env", "prod"])[0]["status"].clone();
+
+    for flags in [
+        &[][..],
+        &["--force"],
+        &["--adopt"],
+        &["--full-refresh", "--yes"],
+    ] {
+        let output = cluster.run(root, &[&["run", "--env", "prod"], flags].concat());
+        let message = errors(&output);
+        assert_eq!(output.status.code(), Some(1), "{message}");
+        assert!(message.contains("E1304") && message.contains("runi runs trigger load --env prod"));
+    }
+    assert_eq!(space.text("prod/out/rows.csv"), deployed);
+    assert_eq!(status(), "fresh");
+
+    space.write("rows.csv", "email\nzed@example.com\n");
+    assert_eq!(status(), "stale");
+}
+
+#[test]
 fn a_generated_key_is_replaced_or_removed_only_with_force() {
     let space = trades();
     let root = space.root();

@@ -65,7 +65,11 @@ pub(super) async fn set_secret(
     }
 
     let herd = HerdId::new(&request.herd, &or_default(request.environment));
-    let value = SecretChange::Set(&request.value);
+    let value = if request.generated {
+        SecretChange::Import(&request.value)
+    } else {
+        SecretChange::Set(&request.value)
+    };
     let secret = change(
         cluster,
         &caller,
