@@ -2198,9 +2198,17 @@ fn the_former_lineage_of_a_table_applies_until_its_old_versions_are_vacuumed() {
 }
 
 #[test]
-fn a_table_is_searched_after_its_scenario_has_stopped_reading_the_subject() {
-    let shop = Repurposed::new("int64", APPENDED_WHO);
-    shop.change("id", "id");
+fn an_output_is_searched_after_its_scenario_has_stopped_reading_the_subject() {
+    let file = r#"@sink(type=csv, path="out/who.csv", contract=Who)"#;
+    for (sink, state) in [(APPENDED_WHO, STATE_OF_WHO), (file, "out/_runi")] {
+        assert_searched_after_switching_sources(sink, state);
+    }
+}
+
+fn assert_searched_after_switching_sources(sink: &str, state: &str) {
+    let shop = Repurposed::new("int64", sink);
+    shop.load("id", ANN_ROW, &[]);
+    shop.set_customers(ZED_ROW);
 
     let feature = format!(
         r#"Feature: Shop
@@ -2211,14 +2219,14 @@ Scenario: Customers
 
 Scenario: Load
   @source(type=csv, path="in/stores.csv", contract=Copied) as stores
-  {APPENDED_WHO}
+  {sink}
 "#
     );
     shop.space.write("features/shop.dsl", feature);
 
     shop.erase("Customer.id=7").exits(1).stdout_has(&[IN_WHO]);
 
-    std::fs::remove_dir_all(shop.space.path(STATE_OF_WHO)).unwrap();
+    std::fs::remove_dir_all(shop.space.path(state)).unwrap();
     shop.erase("Customer.id=7")
         .exits(1)
         .stdout_has(&["its state is missing or damaged"]);
@@ -2252,7 +2260,7 @@ fn the_keys_of_another_contract_must_be_confirmed() {
     shop.erase("Client.id=7").exits(1);
     assert_eq!(column(&shop.space, "out/who", "who"), ["7", "8"]);
 
-    shop.erase_confirmed("Client.id=7", "out/").exits(0);
+    shop.erase_confirmed("Client.id=7", "./out/").exits(0);
     assert_eq!(column(&shop.space, "out/who", "who"), ["8"]);
 }
 
@@ -2372,4 +2380,18 @@ fn an_output_that_was_never_loaded_needs_no_state() {
     shop.set_customers(ZED_ROW);
 
     shop.erase("Customer.id=7").exits(0);
+}
+
+#[test]
+fn the_mask_key_of_adopted_rows_stays_unknown() {
+    let shop = Repurposed::new("string  @mask(hash)", APPENDED_WHO);
+    shop.load("lower(email)", ANN_ROW, &[]);
+    for lost in [".runi", STATE_OF_WHO] {
+        std::fs::remove_dir_all(shop.space.path(lost)).unwrap();
+    }
+    shop.load("lower(email)", ZED_ROW, &["--adopt"]);
+
+    shop.erase_confirmed(ANN, "out/who")
+        .exits(1)
+        .stdout_has(&["may have been hashed with another mask key"]);
 }

@@ -16,7 +16,7 @@ use crate::lineage::{
 use crate::run::RunOptions;
 use runi_io::dataset::{DatasetLayout, StoredColumn};
 use runi_model::contract::{ForeignKey, Mask};
-use runi_model::glob::parents;
+use runi_model::glob::{parents, trim_path};
 use runi_model::ir::{Pipeline, SinkNode};
 use runi_model::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,10 +173,7 @@ impl<'a> FormerLineage<'a> {
         target.report.problems.extend(problems);
 
         // Whatever its scenario reads now, an earlier version may have read the subject's data.
-        let has_unknown_rows =
-            target.unknown_lineage.is_some() && target.may_have_dropped_columns();
-
-        has_identifiers || has_unsearchable || has_unknown_rows
+        has_identifiers || has_unsearchable || target.unknown_lineage.is_some()
     }
 
     /// Adds the former identifiers of a scenario's outputs to the layouts of its quarantine, whose
@@ -368,11 +365,11 @@ impl<'a> FormerLineage<'a> {
 
     /// Whether [`ErasureRequest::assumed_same_lineage`] covers the dataset with the index `at`.
     fn is_confirmed(&self, at: usize) -> bool {
-        let path = self.path(at).trim_end_matches('/');
+        let path = trim_path(self.path(at));
         let mut prefixes = self.request.assumed_same_lineage.iter();
 
         prefixes.any(|prefix| {
-            let prefix = prefix.trim_end_matches('/');
+            let prefix = trim_path(prefix);
             // An unset shell variable must not confirm every absolute path or every bucket.
             let names_location = !prefix.is_empty() && !prefix.ends_with(':');
             names_location && (path == prefix || parents(path).any(|parent| parent == prefix))

@@ -92,15 +92,15 @@ impl Baseline {
             Some(state) if has_diverged => state.restored_layout(),
             Some(state) => state.layout.clone(),
             // Without their state, nothing shows that the rows were masked.
+            None if has_diverged && self.keeps_layout(spec) => {
+                spec.layout.with_unknown_lineage().without_masks()
+            }
             None if self.integrity != RowIntegrity::Intact && self.keeps_layout(spec) => {
                 spec.layout.without_masks()
             }
             None => DatasetLayout::default(),
         };
 
-        if self.has_lost_loads(state) {
-            layout = layout.with_unknown_origins();
-        }
         layout.label_unmasked(&spec.masked_labels);
         layout
     }

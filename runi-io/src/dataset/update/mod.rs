@@ -263,7 +263,7 @@ impl StateUpdate {
         state.layout = baseline.stored_layout(current, spec);
         let mut layout = self.next_layout(&state.layout, current);
         if baseline.has_lost_loads(current) {
-            let replaced = spec.layout.clone().with_unknown_origins();
+            let replaced = spec.layout.with_unknown_lineage();
             layout.record_replacement(&replaced, spec.started_at);
         } else {
             layout.record_replacement(&state.layout, spec.started_at);
