@@ -150,7 +150,7 @@ impl<'a> RunReporter<'a> {
         }
 
         if self.is_shown && record.status == RunStatus::Succeeded {
-            warn_about_rejected_sources(record, self.shell);
+            warn_about_rejected_sources(pipeline, record, self.shell);
         }
         if self.args.profile {
             self.print_profile(outcome);
@@ -269,18 +269,24 @@ fn totals(summary: &RunnerSummary) -> String {
 
 /// A source without any valid row is more likely misconfigured than dirty. An incremental one has
 /// still advanced its checkpoint, so fixing it does not load these rows.
-fn warn_about_rejected_sources(record: &RunRecord, shell: &Shell) {
-    for stage in &record.stages {
-        if stage.kind == StageKind::Source
-            && stage.rows_in > 1
-            && stage.quarantined == stage.rows_in
-        {
-            shell.warn(&format!(
-                "all {} rows of `{}` were quarantined; `runi replay {}` shows why, and how to load \
-                 them after a fix",
-                number(stage.rows_in),
-                stage.name,
-                record.slug
+fn warn_about_rejected_sources(pipeline: &Pipeline, record: &RunRecord, shell: &Shell) {
+    let slug = &pipeline.slug;
+    let sources = record
+        .stages
+        .iter()
+        .filter(|it| it.kind == StageKind::Source);
+
+    for source in sources.filter(|it| it.rows_in > 1 && it.quarantined == it.rows_in) {
+        shell.warn(&format!(
+            "all {} rows of `{}` were quarantined; `runi replay {slug}` shows why",
+            number(source.rows_in),
+            source.name
+        ));
+        if pipeline.stream.is_none() && pipeline.has_checkpoints() {
+            shell.help(&format!(
+                "the next run does not read them again; after fixing the contract, load them with \
+                 `runi replay {slug} --unchanged`; if their records could not be parsed, see \
+                 `runi run {slug} --full-refresh`"
             ));
         }
     }

@@ -252,11 +252,11 @@ fn init_pads_short_records_unless_they_are_rare() {
     let space = Space::empty();
     space.write(
         "data/releases.csv",
-        "version,released,ended\n1,2020-01-01,2021-01-01\n2,2022-01-01\n3\n4,2024-01-01,,extra\n",
+        "version,released,ended\n1,2020-01-01,2021-01-01\n2,2022-01-01\n3,2023-01-01\n4\n5,2024-01-01,,extra\n",
     );
     space.write(
         "data/sales.csv",
-        format!("id,amount\n{}Total\nSigned\n", "1,10\n".repeat(10)),
+        format!("id,amount\n{}Total\nSigned\n", "1,10\n".repeat(4)),
     );
 
     space.runi(&["init", "--from", "data"]).exits(0);
@@ -267,8 +267,16 @@ fn init_pads_short_records_unless_they_are_rare() {
         .iter()
         .map(|it| it["released"].as_deref())
         .collect();
-    assert_eq!(released, [Some("2020-01-01"), Some("2022-01-01"), None]);
-    assert_eq!(space.table("out/sales.parquet").len(), 10);
+    assert_eq!(
+        released,
+        [
+            Some("2020-01-01"),
+            Some("2022-01-01"),
+            Some("2023-01-01"),
+            None
+        ]
+    );
+    assert_eq!(space.table("out/sales.parquet").len(), 4);
 }
 
 #[test]

@@ -148,7 +148,7 @@ impl DetectedFormat {
     }
 
     /// Turns on `null_padding` if more than a quarter of the first records omit their last cells. A
-    /// few short ones are more likely a footer, or damaged.
+    /// few short ones are more likely damaged, and a single cell is a comment or a footer.
     fn add_null_padding(&mut self, path: &Path) -> Result<(), ImportError> {
         let mut padded = self.location.clone();
         if let ir::StorageFormat::Csv(dialect) = &mut padded.format {
@@ -157,7 +157,13 @@ impl DetectedFormat {
 
         let count = |location: &DataLocation| -> Result<usize, ImportError> {
             let batch = first_batch(location, self.columns.as_ref(), path)?;
-            Ok(batch.map_or(0, |batch| batch.num_rows()))
+            let Some(batch) = batch else {
+                return Ok(0);
+            };
+
+            let others = || batch.columns().iter().skip(1);
+            let has_several_cells = |row: &usize| others().any(|column| column.is_valid(*row));
+            Ok((0..batch.num_rows()).filter(has_several_cells).count())
         };
         let records = count(&padded)?;
         let short = records.saturating_sub(count(&self.location)?);
