@@ -210,20 +210,6 @@ pub(crate) fn run_options(
     host_context(global).run_options(workspace, root, pipelines)
 }
 
-/// Like [`run_options`], for a command that reports the status of datasets without running anything.
-pub(crate) fn inspection_options(
-    global: &GlobalArgs,
-    workspace: &Workspace,
-    root: &Path,
-    pipelines: &[Pipeline],
-) -> RunOptions {
-    RunOptions {
-        // In `dev`, a cluster shares the keys of local runs.
-        assumes_cluster_keys: !workspace.environment().is_dev(),
-        ..run_options(global, workspace, root, pipelines)
-    }
-}
-
 /// The connectors for the selected environment.
 pub(crate) fn connectors(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> Connectors {
     host_context(global).connectors(workspace, root)

@@ -5,11 +5,11 @@ use runi_connectors::adbc::DriverHost;
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
 use runi_io::connector::{Connectors, DeclaredDataset, OutputRedirect};
-use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
+use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins, cluster_keys};
 use runi_lang::check::EndpointFacts;
 use runi_lang::workspace::{Environment, SecretSource, Workspace};
 use runi_model::ir::Pipeline;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -39,12 +39,22 @@ impl HostContext {
         let connectors = self.connectors(workspace, root);
         let slugs = workspace.scenarios().map(|(_, facts)| facts.slug.clone());
         let references = pipelines.iter().flat_map(Pipeline::secrets);
+        let secrets = self.secret_origins(workspace, references);
+
+        // In `dev`, a cluster shares the keys of local runs.
+        let (name, environment) = (&workspace.manifest().name, workspace.environment());
+        let cluster_keys = if environment.is_dev() {
+            BTreeSet::new()
+        } else {
+            cluster_keys(&secrets, root, name, &environment.name)
+        };
 
         RunOptions {
             scenarios: Some(Arc::new(slugs.collect())),
-            secrets: self.secret_origins(workspace, references),
+            secrets,
+            cluster_keys,
             memory_limit: default_memory_limit(),
-            ..RunOptions::new(root, &workspace.manifest().name, connectors)
+            ..RunOptions::new(root, name, connectors)
         }
     }
 

@@ -86,7 +86,7 @@ pub(super) fn exec(
     let (workspace, pipelines) =
         workspace::select_pipelines(global, &selectors, error_format, shell)?;
     let root = workspace::root(global)?;
-    let options = workspace::inspection_options(global, &workspace, &root, &pipelines);
+    let options = workspace::run_options(global, &workspace, &root, &pipelines);
     let request = RunnerRequest {
         now: comparison::now(),
         ..RunnerRequest::default()
@@ -157,8 +157,7 @@ fn with_upstream(
     )?;
 
     let pipelines = &runnable.pipelines;
-    let options =
-        workspace::inspection_options(global, &workspace, &workspace::root(global)?, pipelines);
+    let options = workspace::run_options(global, &workspace, &workspace::root(global)?, pipelines);
     InspectedWorkspace::read(&workspace, pipelines, &options)
 }
 

@@ -129,6 +129,9 @@ pub(super) fn exec(
     }
 
     let promotions = plan.promotions();
+    for promotion in promotions {
+        super::run::deployed::check(std::slice::from_ref(&promotion.pipeline), &options)?;
+    }
     if !is_json && !promotions.is_empty() {
         shell.print(&list(promotions, options.connectors.outputs()));
     }

@@ -167,7 +167,7 @@ fn no_other_key_than_that_of_the_cluster_masks_or_finds_rows() {
         );
         assert!(
             !output.status.success()
-                && text.contains("never leaves")
+                && text.contains("`--cluster` if a cluster has")
                 && !space.exists(".runi/secrets"),
             "{text}"
         );

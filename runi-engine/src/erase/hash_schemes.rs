@@ -13,10 +13,10 @@ use crate::error::EngineError;
 use crate::labels::{Lookup, output_layouts, source_layouts};
 use crate::lineage::{ColumnId, ColumnSchemes};
 use crate::mask::MaskKey;
+use crate::mask::keys::stored_key;
 use crate::run::RunOptions;
 use chrono::{DateTime, Utc};
 use runi_io::dataset::HashScheme;
-use runi_io::secret::existing_key;
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::SinkNode;
 use runi_model::text::shell_word;
@@ -247,7 +247,7 @@ fn searched_schemes(
 
     let mut searched = inputs;
     for keyed in &column.form.keyed {
-        let key = MaskKey::new(&existing_key(&keyed.key, &options.secrets, &options.root)?);
+        let key = MaskKey::new(&stored_key(&keyed.key, options)?);
         let key = key.fingerprint(keyed.category.as_deref());
 
         for scheme in &mut current {

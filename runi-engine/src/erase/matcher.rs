@@ -7,6 +7,7 @@ use super::subject::{DataSubject, KnownIdentifier, canonical_text};
 use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
 use crate::error::EngineError;
 use crate::lineage::ColumnSchemes;
+use crate::mask::keys::stored_key;
 use crate::mask::{EncryptionKey, decrypt, looks_masked};
 use crate::quarantine::parse_schemes;
 use crate::run::RunOptions;
@@ -14,7 +15,6 @@ use arrow::array::RecordBatch;
 use runi_formats::plain::{JsonRecord, json_records};
 use runi_io::connector::{ErasureFilter, RowMatches};
 use runi_io::redaction::HIDDEN;
-use runi_io::secret::existing_key;
 use runi_io::{StorageError, canonical};
 use runi_model::contract::Mask;
 use runi_model::types::DataType;
@@ -103,7 +103,7 @@ impl SubjectMatcher {
                 .form
                 .encrypted
                 .as_ref()
-                .map(|encrypted| existing_key(&encrypted.key, &options.secrets, &options.root));
+                .map(|encrypted| stored_key(&encrypted.key, options));
             let key = key.transpose()?.map(|secret| EncryptionKey::new(&secret));
             let texts = data_subject.values_in(column, options)?;
             let ambiguous = data_subject.ambiguous.clone();

@@ -4,12 +4,12 @@ use super::datasets::KeyedMask;
 use super::roles::SubjectIdentifier;
 use super::targets::SearchedColumn;
 use crate::error::EngineError;
+use crate::mask::keys::stored_key;
 use crate::mask::{MaskKey, MaskKeys, MaskPlan};
 use crate::run::RunOptions;
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use runi_formats::plain;
 use runi_io::canonical;
-use runi_io::secret::existing_key;
 use runi_io::types::to_arrow;
 use runi_model::ir::SinkColumn;
 use runi_model::types::DataType;
@@ -131,11 +131,7 @@ fn hashed(
     options: &RunOptions,
 ) -> Result<Vec<String>, EngineError> {
     let keys = MaskKeys {
-        hashes: Some(MaskKey::new(&existing_key(
-            &keyed.key,
-            &options.secrets,
-            &options.root,
-        )?)),
+        hashes: Some(MaskKey::new(&stored_key(&keyed.key, options)?)),
         encryption: None,
         is_partial: false,
     };

@@ -4,19 +4,47 @@ use super::encrypt::EncryptionKey;
 use super::keyed::MaskKey;
 use super::plan::MaskKeys;
 use crate::error::EngineError;
+use crate::run::RunOptions;
 use runi_io::StorageError;
-use runi_io::secret::{SecretOrigin, SecretOrigins, find_key};
+use runi_io::secret::{SecretOrigin, SecretOrigins, existing_key, find_key};
 use runi_model::ir::Pipeline;
+use std::ops::Deref;
 use std::path::Path;
 
 /// Finds the keys that the masks of a pipeline need.
 pub(crate) fn mask_keys(
     pipeline: &Pipeline,
-    origins: &SecretOrigins,
-    root: &Path,
+    options: &RunOptions,
 ) -> Result<MaskKeys, EngineError> {
+    // A preview writes no outputs, so a local key is as good as the cluster's.
+    for reference in pipeline.secrets().filter(|_| options.recorded) {
+        reject_cluster_key(reference, options)?;
+    }
+
     let (hashes, encryption) = (pipeline.mask_key.as_ref(), pipeline.encryption_key.as_ref());
-    find_mask_keys(hashes, encryption, origins, root)
+    find_mask_keys(hashes, encryption, &options.secrets, &options.root)
+}
+
+/// The key that the stored outputs were written with. See [`existing_key`].
+pub(crate) fn stored_key(
+    reference: &str,
+    options: &RunOptions,
+) -> Result<impl Deref<Target = Vec<u8>> + use<>, StorageError> {
+    reject_cluster_key(reference, options)?;
+    existing_key(reference, &options.secrets, &options.root)
+}
+
+fn reject_cluster_key(reference: &str, options: &RunOptions) -> Result<(), StorageError> {
+    if !options.cluster_keys.contains(reference) {
+        return Ok(());
+    }
+
+    let message = "the cluster that writes here has generated it, and it never leaves the cluster; \
+         run or reload scenarios with `runi runs trigger`, and erase or replay with `--cluster`";
+    Err(StorageError::Secret {
+        reference: reference.to_owned(),
+        message: message.to_owned(),
+    })
 }
 
 /// Like [`mask_keys`], but only finds the keys that are in `origins`. An executor gets no others.

@@ -187,7 +187,7 @@ impl<'a> QuarantineReplay<'a> {
     /// earlier runs used.
     pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<ReplayOutcome, EngineError> {
         for reference in self.pipeline.secrets().filter(|_| !self.pending.is_empty()) {
-            runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
+            crate::mask::keys::stored_key(reference, self.options)?;
         }
 
         let own: Vec<&RunRecord> = self

@@ -189,9 +189,9 @@ pub struct RunOptions {
     pub slices: BTreeMap<String, StepSlice>,
     /// Where to resolve each secret reference.
     pub secrets: SecretOrigins,
-    /// Whether the status of a scenario that a cluster runs in this workspace assumes the keys that
-    /// the cluster has generated. A local run has other keys, so only inspections may set it.
-    pub assumes_cluster_keys: bool,
+    /// The references of the generated keys that only a cluster has. A recorded run cannot use them,
+    /// and a status takes their versions from the cluster's run log.
+    pub cluster_keys: BTreeSet<String>,
     /// What `now()` returns. `None` means the start of the run.
     pub clock: Option<RunClock>,
     /// Set this to true to stop the run.
@@ -239,7 +239,7 @@ impl RunOptions {
             pushdown: true,
             slices: BTreeMap::new(),
             secrets: SecretOrigins::new(),
-            assumes_cluster_keys: false,
+            cluster_keys: BTreeSet::new(),
             clock: None,
             interrupt: Arc::new(AtomicBool::new(false)),
             progress: Arc::new(InputProgress::default()),
@@ -513,7 +513,7 @@ impl RunStart {
         retry: &RetryPlan,
         clock: RunClock,
     ) -> Result<Self, EngineError> {
-        let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
+        let mask_keys = crate::mask::keys::mask_keys(pipeline, options)?;
         let (datasets, checkpoint) = match &stream {
             Some(stream) => {
                 let datasets = stream.datasets.with_current_sources(pipeline, options)?;

@@ -86,7 +86,7 @@ pub fn mask_stored_rows(
         .collect::<Result<Vec<_>, _>>()?;
 
     if mode == MaskingMode::Apply && !datasets.is_empty() {
-        let keys = mask_keys(pipeline, &options.secrets, &options.root)?;
+        let keys = mask_keys(pipeline, options)?;
         for (dataset, summary) in datasets.iter().zip(&summaries) {
             dataset.mask(&keys, summary.rows)?;
         }
@@ -289,7 +289,7 @@ impl<'a> UnmaskedDataset<'a> {
         stored: &StoredColumn,
     ) -> Result<bool, EngineError> {
         let Self { sink, options, .. } = self;
-        let keys = mask_keys(self.pipeline, &options.secrets, &options.root)?;
+        let keys = mask_keys(self.pipeline, options)?;
         let rewrite = column_rewrite(sink, column, stored, &keys, &options.interrupt)?;
         let source = self.open(&Contract {
             drift: WARN_ABOUT_DRIFT,

@@ -17,7 +17,7 @@ use runi_io::dataset::{
     DatasetState, Fingerprint, InputFingerprint, LoadRecord, RowIntegrity, StoredDataset,
 };
 use runi_io::run_log::RunLog;
-use runi_io::secret::{SecretOrigin, find_key};
+use runi_io::secret::find_key;
 use runi_io::source::FileListing;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{
@@ -966,8 +966,9 @@ fn keys(pipeline: &Pipeline, options: &RunOptions) -> Vec<Input> {
 
     let input = |reference: &String| {
         let name = format!("{KEY_INPUT}{reference}");
-        let is_generated = options.secrets.get(reference) == Some(&SecretOrigin::Generated);
-        let deployed = (is_generated && options.assumes_cluster_keys)
+        let deployed = options
+            .cluster_keys
+            .contains(reference)
             .then(|| version_in_cluster(pipeline, &name, options))
             .flatten();
 

@@ -5,9 +5,10 @@ pub(crate) mod file_key;
 pub use file_key::FileKey;
 
 use crate::error::StorageError;
+use runi_model::ir::Pipeline;
 use runi_state as state;
 use runi_state::UserKey;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -64,21 +65,11 @@ pub fn existing_key(
     root: &Path,
 ) -> Result<Zeroizing<Vec<u8>>, StorageError> {
     if origins.get(reference) == Some(&SecretOrigin::Generated)
-        && state::readable_path(root, "cluster")?.exists()
-    {
-        let message = "a cluster writes here, and a key that it has generated never leaves it; \
-             `runi privacy erase` and `runi replay` use its keys with `--cluster`";
-        return Err(StorageError::Secret {
-            reference: reference.to_owned(),
-            message: message.to_owned(),
-        });
-    }
-
-    if origins.get(reference) == Some(&SecretOrigin::Generated)
         && !state::readable_path(root, &generated_name(reference))?.exists()
     {
         let message =
-            "this workspace has not generated it; use the workspace that has written the outputs"
+            "this workspace has not generated it; use the workspace that has written the outputs, \
+             or `--cluster` if a cluster has"
                 .to_owned();
         return Err(StorageError::Secret {
             reference: reference.to_owned(),
@@ -87,6 +78,26 @@ pub fn existing_key(
     }
 
     find_key(reference, origins, root)
+}
+
+/// The generated keys among `origins`, if a cluster runs `environment` in the workspace at `root`. The
+/// cluster has generated its own, which never leave it.
+#[must_use]
+pub fn cluster_keys(
+    origins: &SecretOrigins,
+    root: &Path,
+    workspace: &str,
+    environment: &str,
+) -> BTreeSet<String> {
+    let deployment = Pipeline::cluster_state_of(workspace, environment, "");
+    if !root.join(state::DIRECTORY).join(deployment).is_dir() {
+        return BTreeSet::new();
+    }
+
+    let generated = origins
+        .iter()
+        .filter(|(_, origin)| **origin == SecretOrigin::Generated);
+    generated.map(|(reference, _)| reference.clone()).collect()
 }
 
 /// The file of a generated key, in `.runi`.

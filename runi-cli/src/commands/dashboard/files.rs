@@ -17,7 +17,7 @@ pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Ex
     let (workspace, pipelines) =
         workspace::select_pipelines(global, &[], DataFormat::Human, shell)?;
     let root = workspace::root(global)?;
-    let options = workspace::inspection_options(global, &workspace, &root, &pipelines);
+    let options = workspace::run_options(global, &workspace, &root, &pipelines);
     let log = FollowedLog::open(&root, &workspace.environment().name)?;
     let rated = InspectedWorkspace::read(&workspace, &pipelines, &options)?.rate(&log);
 

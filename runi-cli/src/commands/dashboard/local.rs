@@ -48,7 +48,7 @@ impl<'a> LocalDashboard<'a> {
         let (workspace, pipelines) =
             workspace::select_pipelines(global, &[], DataFormat::Human, shell)?;
         let root = workspace::root(global)?;
-        let options = workspace::inspection_options(global, &workspace, &root, &pipelines);
+        let options = workspace::run_options(global, &workspace, &root, &pipelines);
         active_runs(&root);
 
         Ok(Self {
@@ -158,7 +158,7 @@ fn inspect(global: &GlobalArgs, root: &Path) -> Result<InspectedWorkspace, Comma
     }
 
     let pipelines = &runnable.pipelines;
-    let options = workspace::inspection_options(global, &workspace, root, pipelines);
+    let options = workspace::run_options(global, &workspace, root, pipelines);
     InspectedWorkspace::read(&workspace, pipelines, &options)
 }
 

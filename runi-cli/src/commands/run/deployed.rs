@@ -4,7 +4,6 @@ use crate::error::CommandError;
 use runi_engine::run::RunOptions;
 use runi_engine::status::{DatasetWriter, ScenarioState};
 use runi_io::dataset::Resolution;
-use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::cluster::DEPLOYED_OUTPUTS;
 use runi_model::ir::Pipeline;
@@ -31,7 +30,11 @@ fn check_not_deployed(pipelines: &[Pipeline], options: &RunOptions) -> Result<()
             continue;
         };
 
-        let own = writer_of(pipeline, options);
+        let own = DatasetWriter {
+            workspace: &options.project,
+            environment: &pipeline.environment,
+            scenario: &pipeline.slug,
+        };
         let affected = if is_deployed(own, options) && state.writers().any(|it| it == own) {
             state.has_load_of_other_code().then_some(own)
         } else {
@@ -45,43 +48,31 @@ fn check_not_deployed(pipelines: &[Pipeline], options: &RunOptions) -> Result<()
     Ok(())
 }
 
-/// Rejects a run of a deployed scenario whose key the cluster has generated, whatever its flags are.
-/// It would write values that the cluster cannot reproduce.
+/// Rejects a run that needs a key that the cluster has generated, whatever its flags are. The engine
+/// would reject it too, but as a failed run, which would show in the health of its datasets.
 fn check_no_cluster_keys(pipelines: &[Pipeline], options: &RunOptions) -> Result<(), CommandError> {
-    let is_generated =
-        |reference: &&String| options.secrets.get(*reference) == Some(&SecretOrigin::Generated);
-
     for pipeline in pipelines {
-        let Some(reference) = pipeline.secrets().find(is_generated) else {
+        let mut references = pipeline.secrets();
+        let Some(reference) = references.find(|it| options.cluster_keys.contains(*it)) else {
             continue;
         };
 
         let Pipeline {
             slug, environment, ..
         } = pipeline;
-        if is_deployed(writer_of(pipeline, options), options) {
-            let message = format!(
-                "a cluster runs `{slug}` in `{environment}`, and only the cluster has the key \
-                 `{reference}`"
-            );
-            let hint = format!(
-                "run it there with `runi runs trigger {slug} --env {}`",
-                shell_word(environment)
-            );
-            return Err(CommandError::problems(message)
-                .hint(hint)
-                .explained(DEPLOYED_OUTPUTS.id));
-        }
+        let message = format!(
+            "a cluster runs `{environment}`, and only the cluster has the key `{reference}`, which \
+             `{slug}` needs"
+        );
+        let hint = format!(
+            "once it is deployed, run it with `runi runs trigger {slug} --env {}`",
+            shell_word(environment)
+        );
+        return Err(CommandError::problems(message)
+            .hint(hint)
+            .explained(DEPLOYED_OUTPUTS.id));
     }
     Ok(())
-}
-
-fn writer_of<'a>(pipeline: &'a Pipeline, options: &'a RunOptions) -> DatasetWriter<'a> {
-    DatasetWriter {
-        workspace: &options.project,
-        environment: &pipeline.environment,
-        scenario: &pipeline.slug,
-    }
 }
 
 /// Whether a cluster has run scenarios here outside of `dev`. It saves reading the states.

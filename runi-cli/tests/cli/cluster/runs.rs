@@ -169,6 +169,26 @@ fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
 
     space.write("rows.csv", "email\nzed@example.com\n");
     assert_eq!(status(), "stale");
+
+    // Neither another name nor another command gets a key.
+    space.replace("features/load.dsl", "Scenario: load", "Scenario: renamed");
+    for (command, code) in [
+        (&["run", "--full-refresh"][..], "E1304"),
+        (&["table", "mask", "renamed"], "E0808"),
+        (&["privacy", "erase", "Row.email=ann@example.com"], "E0808"),
+    ] {
+        let output = cluster.run(root, &[command, &["--env", "prod", "--yes"]].concat());
+        let text = errors(&output) + &String::from_utf8_lossy(&output.stdout);
+        assert!(!output.status.success() && text.contains(code), "{text}");
+    }
+    assert_eq!(space.text("prod/out/rows.csv"), deployed);
+
+    // In `dev`, the key is shared.
+    cluster.text(root, &["apply", "--wait"]);
+    space.write("rows.csv", "email\n");
+    let erase = ["privacy", "erase", "Row.email=zed@example.com", "--yes"];
+    cluster.text(root, &erase);
+    assert_eq!(space.text("out/rows.csv"), "email\n");
 }
 
 #[test]

@@ -265,7 +265,7 @@ impl Promotion<'_> {
     /// The spec with which a run in the target would write each sink. Fails where that run would, for
     /// example because the stored rows were masked with another key.
     fn dataset_specs(&self, options: &RunOptions) -> Result<Vec<DatasetSpec>, EngineError> {
-        let keys = mask_keys(&self.pipeline, &options.secrets, &options.root)?;
+        let keys = mask_keys(&self.pipeline, options)?;
         let datasets = Datasets::reconcile_sinks(&self.pipeline, options, &keys)?;
         let sources = self.sources(options)?;
 

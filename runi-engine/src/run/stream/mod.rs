@@ -330,7 +330,7 @@ impl<'p> OpenStream<'p> {
             .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
 
         recover(pipeline, options)?;
-        let keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
+        let keys = crate::mask::keys::mask_keys(pipeline, options)?;
         let (outputs, committed) = StreamOutputs::find(pipeline, options, &keys, partial)?;
         let mut gap = outputs.gap(pipeline);
         let is_resolving = options.resolution != Resolution::Strict || outputs.abandoned.is_some();
