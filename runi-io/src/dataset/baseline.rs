@@ -92,11 +92,8 @@ impl Baseline {
             Some(state) if has_diverged => state.restored_layout(),
             Some(state) => state.layout.clone(),
             // Without their state, nothing shows that the rows were masked.
-            None if has_diverged && self.keeps_layout(spec) => {
-                spec.layout.with_unknown_lineage().without_masks()
-            }
             None if self.integrity != RowIntegrity::Intact && self.keeps_layout(spec) => {
-                spec.layout.without_masks()
+                self.layout_without_state(spec).without_masks()
             }
             None => DatasetLayout::default(),
         };
@@ -105,10 +102,16 @@ impl Baseline {
         layout
     }
 
-    /// Whether there are signs of loads that no state records. The rows of another tool do not count:
-    /// like those of a source, they are what the contract declares.
-    pub(super) fn has_lost_loads(&self, state: Option<&DatasetState>) -> bool {
-        state.is_none() && self.integrity == RowIntegrity::Diverged
+    /// The layout of `spec`, with the lineage that stored rows may have if there is no state.
+    pub(super) fn layout_without_state(&self, spec: &DatasetSpec) -> DatasetLayout {
+        let layout = spec.layout.clone();
+        match self.integrity {
+            RowIntegrity::Diverged => layout.with_unknown_schemes().with_unknown_origins(),
+            // The contract describes the rows of another tool, like those of a source. It cannot say
+            // which key they were hashed with.
+            RowIntegrity::Modified if self.has_rows => layout.with_unknown_schemes(),
+            _ => layout,
+        }
     }
 
     /// The stored tombstones, unless the table starts over.

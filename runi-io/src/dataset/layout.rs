@@ -242,16 +242,22 @@ impl DatasetLayout {
         layout
     }
 
-    /// The layout of rows that any earlier code may have written, with any mask key.
-    pub(super) fn with_unknown_lineage(&self) -> Self {
-        let mut layout = self.clone();
-        for column in &mut layout.columns {
+    /// The layout of rows that any earlier code may have written.
+    pub(super) fn with_unknown_origins(mut self) -> Self {
+        for column in &mut self.columns {
             column.origins = BTreeSet::from([UNKNOWN_ORIGIN.to_owned()]);
+        }
+        self
+    }
+
+    /// The layout of rows whose hashes may have any mask key.
+    pub(super) fn with_unknown_schemes(mut self) -> Self {
+        for column in &mut self.columns {
             if !column.hash_schemes().is_empty() {
-                column.schemes = BTreeSet::from([HashScheme(Fingerprint::of([UNKNOWN_ORIGIN]))]);
+                column.schemes = BTreeSet::from([HashScheme(Fingerprint::of(["unknown"]))]);
             }
         }
-        layout
+        self
     }
 
     /// The names of the columns whose values have labels.

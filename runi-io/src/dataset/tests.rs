@@ -475,6 +475,33 @@ mod layouts {
     }
 
     #[test]
+    fn rows_without_a_state_may_have_any_mask_key() {
+        let mut layout = masked(Some(Mask::Hash), Some("key"));
+        layout.columns[0].origins.insert("Person.email".to_owned());
+        let current_schemes = layout.columns[0].hash_schemes();
+        let spec = DatasetSpec {
+            layout,
+            ..resolving(Resolution::Adopt, append("load"))
+        };
+
+        for (integrity, is_lost) in [
+            (RowIntegrity::Diverged, true),
+            (RowIntegrity::Modified, false),
+        ] {
+            let mut table = Table(StoredDataset {
+                state: None,
+                integrity,
+                has_rows: true,
+            });
+            table.load(&spec, &batch("a"));
+
+            let stored = &table.state().layout.columns[0];
+            assert!(!stored.hash_schemes().is_subset(&current_schemes));
+            assert_eq!(stored.origins.contains(UNKNOWN_ORIGIN), is_lost);
+        }
+    }
+
+    #[test]
     fn a_key_may_grow_but_not_lose_a_column() {
         let mut table = Table::default();
         table.load(&merge(&["id"]), &batch("a"));

@@ -262,8 +262,8 @@ impl StateUpdate {
         self.update_times(before, &mut state, changes);
         state.layout = baseline.stored_layout(current, spec);
         let mut layout = self.next_layout(&state.layout, current);
-        if baseline.has_lost_loads(current) {
-            let replaced = spec.layout.with_unknown_lineage();
+        if current.is_none() {
+            let replaced = baseline.layout_without_state(spec);
             layout.record_replacement(&replaced, spec.started_at);
         } else {
             layout.record_replacement(&state.layout, spec.started_at);
