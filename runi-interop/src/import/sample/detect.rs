@@ -155,21 +155,20 @@ impl DetectedFormat {
             dialect.null_padding = true;
         }
 
-        let count = |location: &DataLocation| -> Result<usize, ImportError> {
-            let batch = first_batch(location, self.columns.as_ref(), path)?;
-            let Some(batch) = batch else {
-                return Ok(0);
-            };
-
+        let read = |location| first_batch(location, self.columns.as_ref(), path);
+        let Some(all) = read(&padded)? else {
+            return Ok(());
+        };
+        let count_wide = |batch: &RecordBatch| {
             let others = || batch.columns().iter().skip(1);
             let has_several_cells = |row: &usize| others().any(|column| column.is_valid(*row));
-            Ok((0..batch.num_rows()).filter(has_several_cells).count())
+            (0..batch.num_rows()).filter(has_several_cells).count()
         };
-        let records = count(&padded)?;
-        let short = records.saturating_sub(count(&self.location)?);
+        let complete = read(&self.location)?.as_ref().map_or(0, count_wide);
+        let short = count_wide(&all).saturating_sub(complete);
 
-        if short > 1 && short > records / 4 {
-            let remark = "many records omit their last cells, which are read as null";
+        if short > 1 && short > all.num_rows() / 4 {
+            let remark = "many records omit their last cells, which are read as null; a footer is then a row too";
             self.remarks.push(remark.to_owned());
             self.location = padded;
         }
