@@ -2395,3 +2395,21 @@ fn the_mask_key_of_adopted_rows_stays_unknown() {
         .exits(1)
         .stdout_has(&["may have been hashed with another mask key"]);
 }
+
+#[test]
+fn stored_rows_are_not_masked_with_a_second_key() {
+    let shop = Repurposed::new("string  @mask(hash)\n  label  string", APPENDED_WHO);
+    shop.load("'a' as label, lower(email)", ANN_ROW, &[]);
+    std::fs::remove_dir_all(shop.space.path(".runi/secrets")).unwrap();
+    shop.space.replace(
+        "contracts/who.contract",
+        "label  string",
+        "label  string  @mask(hash)",
+    );
+
+    let masked = shop.space.runi(&["table", "mask", "load", "--yes"]);
+
+    assert_ne!(masked.code, Some(0));
+    masked.stderr_has(&["`who` were masked with a different key"]);
+    assert_eq!(column(&shop.space, "out/who", "label"), ["a"]);
+}

@@ -22,7 +22,7 @@ use runi_io::commit::commit_outputs;
 use runi_io::connector::{ColumnRewrite, Connector, StateTarget, contract_of, drain};
 use runi_io::dataset::{
     DatasetLayout, DatasetSpec, DatasetState, DeletePolicy, Fingerprint, LOAD_COLUMN, Resolution,
-    RowIntegrity, StoredColumn,
+    RowIntegrity, StateConflict, StoredColumn,
 };
 use runi_io::sink::{BatchIdentity, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SchemaDrift, SourceSpec, WARN_ABOUT_DRIFT};
@@ -87,6 +87,9 @@ pub fn mask_stored_rows(
 
     if mode == MaskingMode::Apply && !datasets.is_empty() {
         let keys = mask_keys(pipeline, options)?;
+        for dataset in &datasets {
+            dataset.check_keys(&keys)?;
+        }
         for (dataset, summary) in datasets.iter().zip(&summaries) {
             dataset.mask(&keys, summary.rows)?;
         }
@@ -208,6 +211,20 @@ impl<'a> UnmaskedDataset<'a> {
             keeps_versions: self.location.format.is_versioned(),
             retention_note: eraser.and_then(|eraser| eraser.retention_note(&self.location)),
         })
+    }
+
+    /// With two keys in one dataset, no run could load it again.
+    fn check_keys(&self, keys: &MaskKeys) -> Result<(), EngineError> {
+        let conflicts = self.layout.conflicts(&layout_with_keys(self.sink, keys));
+        let mut conflicts = conflicts.iter();
+
+        match conflicts.find(|it| matches!(it, StateConflict::MaskKeyChanged { .. })) {
+            Some(conflict) => Err(self.rejects(format!(
+                "{conflict}; use that key, or reload all rows with `runi run {} --full-refresh`",
+                self.pipeline.slug
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn check_rows(&self) -> Result<(), EngineError> {
