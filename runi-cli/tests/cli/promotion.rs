@@ -67,6 +67,23 @@ fn promoting_publishes_what_was_computed_beside_production() {
 }
 
 #[test]
+fn a_promotion_does_not_replace_the_outputs_of_a_deployed_scenario() {
+    let space = space();
+    space.runi(&["run", "--env", "prod"]).exits(0);
+    space.write(".runi/cluster/shop/prod/clean/runs/log.jsonl", "");
+    space.replace("features/sales.dsl", "amount > 0", "amount < 15");
+    space.runi(&["run", "clean", "--env", "alice"]).exits(0);
+    let published = space.contents("out");
+
+    space
+        .runi(&["promote", "--env", "alice", "--yes"])
+        .exits(1)
+        .stderr_has(&["E1304"]);
+
+    assert_eq!(space.contents("out"), published);
+}
+
+#[test]
 fn only_what_is_up_to_date_is_promoted() {
     let space = space();
     space.replace("features/sales.dsl", "amount > 0", "amount < 15");

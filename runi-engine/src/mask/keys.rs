@@ -16,7 +16,7 @@ pub(crate) fn mask_keys(
     pipeline: &Pipeline,
     options: &RunOptions,
 ) -> Result<MaskKeys, EngineError> {
-    // A preview writes no outputs, so a local key is as good as the cluster's.
+    // An unrecorded run, such as a data diff, writes no outputs, so a local key is as good as the cluster's.
     for reference in pipeline.secrets().filter(|_| options.recorded) {
         reject_cluster_key(reference, options)?;
     }

@@ -90,7 +90,8 @@ pub fn cluster_keys(
     environment: &str,
 ) -> BTreeSet<String> {
     let deployment = Pipeline::cluster_state_of(workspace, environment, "");
-    if !root.join(state::DIRECTORY).join(deployment).is_dir() {
+    let scenarios = std::fs::read_dir(root.join(state::DIRECTORY).join(deployment));
+    if !scenarios.is_ok_and(|mut scenarios| scenarios.next().is_some()) {
         return BTreeSet::new();
     }
 

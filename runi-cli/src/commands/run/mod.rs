@@ -247,6 +247,7 @@ pub(super) fn exec(
         disable_huge_pages();
     }
 
+    // The preview of a full refresh is checked too, because it suggests the command with `--yes`.
     if global.slice.is_none() && !args.dry_run {
         deployed::check(pipelines, &options)?;
     }

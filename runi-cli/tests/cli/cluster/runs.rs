@@ -139,7 +139,7 @@ fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
     );
     space.write(
         "contracts/row.contract",
-        "Contract: Row\n  email  string  @pii(email) @mask(hash)\n",
+        "Contract: Row\n  email  string  @pii(email) @mask(hash)\n  city  string\n",
     );
     space.write(
         "features/load.dsl",
@@ -147,7 +147,7 @@ fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
          @source(type=csv, path=\"rows.csv\", contract=Row) as rows\n  \
          @sink(type=csv, path=\"out/rows.csv\", contract=Row)\n",
     );
-    space.write("rows.csv", "email\nann@example.com\n");
+    space.write("rows.csv", "email,city\nann@example.com,Rome\n");
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--env", "prod", "--wait"]);
     let deployed = space.text("prod/out/rows.csv");
@@ -167,11 +167,16 @@ fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
     assert_eq!(space.text("prod/out/rows.csv"), deployed);
     assert_eq!(status(), "fresh");
 
-    space.write("rows.csv", "email\nzed@example.com\n");
+    space.write("rows.csv", "email,city\nzed@example.com,Oslo\n");
     assert_eq!(status(), "stale");
 
     // Neither another name nor another command gets a key.
     space.replace("features/load.dsl", "Scenario: load", "Scenario: renamed");
+    space.replace(
+        "contracts/row.contract",
+        "city  string",
+        "city  string  @mask(hash)",
+    );
     for (command, code) in [
         (&["run", "--full-refresh"][..], "E1304"),
         (&["table", "mask", "renamed"], "E0808"),
@@ -185,10 +190,14 @@ fn only_the_cluster_runs_a_scenario_whose_key_it_has_generated() {
 
     // In `dev`, the key is shared.
     cluster.text(root, &["apply", "--wait"]);
-    space.write("rows.csv", "email\n");
+    let hashes = space.text("out/rows.csv");
+    cluster.text(root, &["run", "--force"]);
+    assert_eq!(space.text("out/rows.csv"), hashes);
+
+    space.write("rows.csv", "email,city\n");
     let erase = ["privacy", "erase", "Row.email=zed@example.com", "--yes"];
     cluster.text(root, &erase);
-    assert_eq!(space.text("out/rows.csv"), "email\n");
+    assert_eq!(space.text("out/rows.csv"), "email,city\n");
 }
 
 #[test]
